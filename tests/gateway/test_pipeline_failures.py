@@ -178,6 +178,17 @@ def test_a_pipeline_that_has_not_arrived_whole_gets_no_tryagain(gateway, fail_ne
     assert codes([client.read()]) == [UNKNOWN]
 
 
+def test_a_write_that_arrives_after_its_lock_was_refused_does_not_run(gateway, holder, fail_next, monkeypatch):
+    monkeypatch.setattr(backlog, "_PAUSE_SECONDS", 0)
+    client = gateway.raw()
+    fail_next(NotDoneError("no leader"))
+    client.socket.sendall(f"INCR a\r\n{WAIT}\r\nINCR n".encode())
+    assert codes(read(client, 2)) == [UNKNOWN, UNKNOWN]
+    client.socket.sendall(b"\r\nUNLOCK job waiter\r\n")
+    assert codes(read(client, 2)) == [TRYAGAIN, b":0"]
+    assert client("INCR", "n") == ONE
+
+
 @pytest.mark.parametrize("requests", [("GET v", "INCR u"), ("INCR u", "GET v"), ("INCR u", "SELECT 0", "INCR w")])
 def test_a_pipeline_with_an_unknown_write_neither_begins_nor_ends_with_tryagain(gateway, fail_next, requests):
     fail_next(OutcomeUnknownError("no answer", ""), NotDoneError("no leader"))

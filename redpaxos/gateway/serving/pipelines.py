@@ -182,6 +182,10 @@ class PipelineGuard:
             is_own = words[0] == b"UNLOCK" and (words[1], words[2]) in denied
             if is_own or not (is_separate and self._may_be_shared):
                 self._no_write_until = max(self._no_write_until, end)
+        self._refuse_unread_writes()
+
+    def _refuse_unread_writes(self) -> None:
+        """Block the writes in the part of a failed LOCK's pipeline that has not been read yet, if there is one."""
         if self._backlog.is_paused or self._backlog.is_cut:
             self._refuses_unread = True
             self._unread_deadline = self._loop.time() + limits.ANSWER_SECONDS
@@ -206,6 +210,8 @@ class PipelineGuard:
         if is_new_failure:
             self._not_done_until = backlog.received
             is_unsafe = is_unsafe or backlog.may_continue or backlog.is_cut
+            if any(may_wait(words) for words, _, _ in backlog.look_ahead()):
+                self._refuse_unread_writes()  # That LOCK will be refused too.
         if is_unsafe:
             self._unknown_until = max(self._unknown_until, self._not_done_until)
             for index in not_done:
