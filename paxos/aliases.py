@@ -6,6 +6,8 @@ An option's alias applies to its flag, environment variable, key in the configur
 from collections.abc import Mapping
 from typing import Any
 
+from msgspec import UNSET
+
 from redpaxos.paxos.errors import ConfigurationError
 
 ALIASES = {
@@ -30,6 +32,10 @@ ALIASES = {
 
 def resolve_aliases(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the values under their current names. Raises ConfigurationError if a name and its alias disagree."""
+    if any(given.get(alias) is UNSET for alias in ALIASES):
+        # This is asdict() of a Settings object. An alias that the program has set since overrides the copied value.
+        current = {key: value for key, value in given.items() if key not in ALIASES}
+        return current | {ALIASES[key]: value for key, value in given.items() if key in ALIASES and value is not UNSET}
     for alias, name in ALIASES.items():
         if alias in given and name in given and given[alias] != given[name]:
             raise alias_conflict(alias, name)

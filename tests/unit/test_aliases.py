@@ -4,7 +4,7 @@ from copy import deepcopy
 
 import msgspec
 import pytest
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from redpaxos.paxos.aliases import ALIASES, resolve_aliases, with_aliases
 from redpaxos.paxos.errors import ConfigurationError
@@ -61,6 +61,14 @@ def test_two_names_with_different_values_are_an_error(alias, name):
     for make in (resolve_aliases, lambda given: Settings(**given)):
         with pytest.raises(ConfigurationError, match=f"{alias} is an alias of {name}"):
             make({alias: 4, name: 5})
+
+
+@each_setting
+def test_a_dictionary_of_all_fields_can_be_changed_under_either_name(alias, name):
+    settings = Settings(**{alias: 4})
+    assert resolve_aliases(asdict(settings)) == settings.as_dict()
+    for key in (alias, name):
+        assert resolve_aliases(asdict(settings) | {key: 5}) == settings.as_dict() | {name: 5}
 
 
 def test_input_loses_its_aliases_and_output_gains_them():
