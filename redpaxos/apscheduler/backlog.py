@@ -40,7 +40,7 @@ class Backlog:
         return bool(self._untried or self._picked)
 
     def fill(self, now: datetime) -> None:
-        """List the jobs that are due, and forget the skips and refusals that no longer apply."""
+        """List the jobs that are due, and forget the earlier skip() and refuse() calls that no longer apply."""
         self._untried = deque(self._timetable().due(now))
         self.listed_at = now
         self.has_contention = False
@@ -106,7 +106,7 @@ class Backlog:
         self._refused_until[job_id] = time.monotonic() + _REFUSED_SECONDS
 
     def _is_wanted(self, due: Due) -> bool:
-        """Return whether this scheduler should try the job: not after refuse(), nor while a skip() applies."""
+        """Return whether this scheduler should try the job. It should not while a refuse() or skip() applies."""
         if due.id in self._refused_until:
             return False
         can_start = self._skipped.get(due)

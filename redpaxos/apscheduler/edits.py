@@ -22,7 +22,7 @@ _ROUNDING = timedelta(milliseconds=1)
 
 
 def without_reserved_runs(job: Job, stored: Stored, set_at: float) -> Value | None:
-    """Return what to store for a job that is added or changed, or None if all its runs were reserved.
+    """Return the value to store for an added or changed job, or None if all of its runs are already reserved.
 
     Another scheduler may have reserved the job's next run already. The job then advances to its first run after the
     last reserved one. `set_at` is when the program set the next run.
@@ -40,7 +40,7 @@ def without_reserved_runs(job: Job, stored: Stored, set_at: float) -> Value | No
 
 
 def _is_next_run_reserved(job: Job, last_run: datetime, now: datetime) -> bool:
-    """Return whether the job's next run is among the runs up to `last_run`, which schedulers have reserved."""
+    """Return whether a scheduler has already reserved the job's next run. `last_run` is the last reserved run."""
     if job.next_run_time is None:
         return False  # The job is paused.
     if last_run > now + _CLOCK_ERROR:
@@ -114,8 +114,9 @@ def _are_equivalent(new: Any, old: Any, made_after: float) -> bool:
 def _has_default_start(state: dict[str, Any], made_after: float) -> bool:
     """Return whether this is the state of an interval trigger that was created without a `start_date`.
 
-    APScheduler defaults the start to "now plus one interval", which differs each time the job is added. Such a start
-    has microseconds, and lies one interval after a time at which the program may have created the trigger.
+    APScheduler defaults the start to "now plus one interval", which differs each time the job is added. A start date is
+    taken to be that default if it has microseconds, and if the date minus one interval lies between `made_after` and
+    now.
     """
     match state:
         case {"interval": timedelta() as interval, "start_date": datetime() as start} if start.microsecond:

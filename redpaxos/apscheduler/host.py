@@ -96,7 +96,7 @@ class SchedulerHost:
 
     @property
     def retry_seconds(self) -> float:
-        """How long the scheduler waits after one of APScheduler's own stores has failed."""
+        """How long the scheduler waits before it retries a job store that has failed."""
         return float(self._scheduler.jobstore_retry_interval)
 
     def restore(self, item: Item | None, kind: Any = Job) -> Any:
@@ -154,8 +154,8 @@ class SchedulerHost:
         """Let the scheduler remove this job within the block, even if shutdown() is called meanwhile.
 
         The scheduler removes a job after it has submitted the job's last run. Once shutdown() has begun, the scheduler
-        searches only its list of pending jobs, and its thread dies with JobLookupError if the job is not there. So the
-        job is on that list during the block.
+        searches only its list of pending jobs, and its thread dies with JobLookupError if the job is not there. This
+        method therefore keeps the job on that list during the block.
         """
         pending = self._scheduler._pending_jobs
         entry = (job, self._alias, False)  # The last part is APScheduler's `replace_existing`.
@@ -201,9 +201,10 @@ class SchedulerHost:
                 self._on_end()
 
     def _renew_locks(self) -> None:
-        """In a forked child, replace the locks that the parent's threads may have held, and then call `on_fork`.
+        """Replace the scheduler's locks in a forked child, and then call `on_fork`.
 
-        The child does not have those threads, so nothing would ever unlock the inherited locks.
+        The parent's threads may have held the locks. The child does not have those threads, so nothing would ever
+        release the inherited locks.
         """
         scheduler = self._scheduler
         for name in ("_jobstores_lock", "_executors_lock", "_listeners_lock"):

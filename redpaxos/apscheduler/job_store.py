@@ -43,14 +43,14 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         )
         scheduler.start()
 
-    - `cluster` is a client, or a function that connects, which each process calls once. By default that is
+    - `cluster` is a client, or a function that returns one. Each process calls the function once. The default is
       `redpaxos.connect`.
     - Stores with the same `name` have the same jobs, and see each other's changes within half a second.
     - A host that lacks a job's function or executor logs that once, and leaves the job to the others.
-    - Adding a job again repeats no run, because its last run is remembered for a week. It keeps its next run time if
-      the trigger is unchanged, and resumes if it was paused.
-    - Waiting for the store does not make a run late, unless no scheduler works for two seconds. Starting a process
-      pool does count.
+    - Adding a job again does not repeat a run, because the store remembers the job's last run for a week. The job keeps
+      its next run time if the trigger is unchanged. A paused job resumes.
+    - Time spent waiting for the store does not make a run late, unless no scheduler is working for two seconds. Time
+      spent starting a process pool can make a run late.
     - A frozen or disconnected host loses the reserved runs whose `misfire_grace_time` passes. A killed host also loses
       every coroutine that has started.
     - At the cluster's quota, jobs keep running. Only adding a new job after `start()` raises RejectedError.
@@ -109,7 +109,11 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
             yield from self._reservations.poll(now)
 
     def get_next_run_time(self) -> datetime:
-        """Return when the scheduler should ask again: at the next run, or soon, since other schedulers may add jobs."""
+        """Return when the scheduler should poll again.
+
+        That is the time of the next run, or a short time from now if that is earlier, because other schedulers might
+        add jobs.
+        """
         with self._calling():
             return self._reservations.next_poll_time()
 
@@ -164,7 +168,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         return Timetable(client_for_jobs(self._cluster).kv, self._name, self._exemption)
 
     def _forget_reservations(self) -> None:
-        """Reset the reservations. Those that a forked child inherits belong to its parent."""
+        """Reset the reservations. A forked child must not use those that it inherited from its parent."""
         self._reservations = Reservations(self._timetable, self._host)
 
     @contextmanager

@@ -1,11 +1,11 @@
 """Keep APScheduler from dropping a run that is late only because it has waited for the store.
 
 APScheduler drops a run that starts later than the job's `misfire_grace_time`. In a burst of jobs, most runs wait longer
-than that for a scheduler. Each scheduler therefore tracks how long it has been polling continuously, and adds the time
-that a run has waited during that period to the run's grace time. Time during which no scheduler was polling still
+than that for a scheduler. Each scheduler therefore tracks how long it has been polling continuously, and extends a
+run's grace time by as long as the run has waited during that period. Time during which no scheduler was polling still
 makes a run late, as it does with any store.
 
-A reserved job's `set_at` is when a program set the first of its due runs.
+A reserved job's `set_at` is the time at which a program scheduled the job's first due run.
 """
 
 import time
@@ -45,9 +45,9 @@ def is_missed(job: ReservedJob, polling_since: float) -> bool:
 
 
 def extend_grace_time(job: ReservedJob, polling_since: float) -> None:
-    """Add the time that the job has waited for the store to the job's grace time.
+    """Extend the job's grace time by as long as the job has waited for the store.
 
-    Only the copy of the job that the executor gets is changed, not the stored job.
+    This changes only the executor's copy of the job, not the stored job.
     """
     if is_coroutine(job) and not is_missed(job, polling_since):
         # No grace time would be enough, because the store may block the event loop again before the task begins.
@@ -57,5 +57,8 @@ def extend_grace_time(job: ReservedJob, polling_since: float) -> None:
 
 
 def _waiting_since(job: ReservedJob, polling_since: float) -> float:
-    """Return the time since which the job's first run has been stored and due while a scheduler was polling."""
+    """Return when the job's first run started waiting for the store.
+
+    From that time on, the run was stored, it was due, and a scheduler was polling.
+    """
     return max(job.set_at, job.run_times[0].timestamp(), polling_since)

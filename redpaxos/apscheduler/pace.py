@@ -1,8 +1,8 @@
 """Decide how many jobs a scheduler reserves in one batch.
 
-A reserved run is lost if its host dies, so a scheduler reserves only what its executors will start soon. But each batch
-costs a wait for the cluster. So as long as jobs finish quickly, a scheduler reserves more jobs than it has free
-workers.
+A reserved run is lost if its host dies, so a scheduler reserves only what its executors will start soon. However, each
+batch costs a round trip to the cluster. While jobs finish quickly, a scheduler therefore reserves more jobs than it has
+free workers.
 """
 
 import time
@@ -31,7 +31,7 @@ class Pace:
 
     @property
     def is_last_batch_recent(self) -> bool:
-        """Whether the last batch is recent enough for its finished jobs to count as quick."""
+        """Whether the last batch is so recent that any of its jobs that have finished must be quick jobs."""
         return time.time() - self.reserved_at < _QUICK_SECONDS
 
     def batch_count(self, free_count: float) -> int:

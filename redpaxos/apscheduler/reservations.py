@@ -6,8 +6,8 @@ changed. Only one scheduler therefore gets each run.
 A *poll* is one call of get_due_jobs(). It reserves one batch of jobs, and only for executors that have a free worker.
 This limits how many runs are lost if the host dies.
 
-A scheduler writes a *receipt* in the same transaction as each batch. The receipt identifies the batch, and records
-since when the scheduler has been polling.
+A scheduler writes a *receipt* in the same transaction as each batch. The receipt identifies the batch, and records when
+the scheduler started polling.
 """
 
 import time
@@ -100,7 +100,11 @@ class Reservations:
             self._abort_poll(self._host.retry_seconds)
 
     def next_poll_time(self) -> datetime:
-        """Return when to poll next: immediately if jobs remain, otherwise at the next poll interval or next run."""
+        """Return when to poll next.
+
+        That is now if jobs remain and a worker is free. Otherwise it is after the poll interval, or at the next run if
+        that is earlier.
+        """
         now = datetime.now(UTC)
         if self._retry_seconds is not None:
             return now + timedelta(seconds=self._retry_seconds)
@@ -180,7 +184,7 @@ class Reservations:
             finish_picking()
 
     def _plan_next_batch(self, count: int, now: datetime) -> list[_Reservation]:
-        """Pick batches of up to `count` jobs until one has runs for this scheduler, and return their reservations."""
+        """Pick batches of up to `count` jobs until one yields reservations, and return those reservations."""
         while self._backlog:
             if reservations := self._plan_batch(self._backlog.batch(count), now):
                 return reservations
@@ -358,9 +362,9 @@ def _log_possible_skip(reservation: _Reservation, reason: object) -> None:
 
 
 def _advance(job: ReservedJob, now: datetime) -> Value | None:
-    """Set the job's `run_times` to its runs until `now`, and return the value to store in the job's place.
+    """Set the job's `run_times` to the runs that are due by `now`, and return the job's new stored value.
 
-    That value has the first run after `now` as its next run. Returns None if the job has no further run.
+    The next run in that value is the first run after `now`. Returns None if the job has no further run.
     """
     job.run_times = []
     following = job.next_run_time

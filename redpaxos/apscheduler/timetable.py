@@ -82,7 +82,7 @@ class Stored(Struct, frozen=True):
 
     @property
     def value(self) -> Value | None:
-        """Return the job, or None if there was none."""
+        """Return the job, or None if its key did not exist."""
         return value_of(self.job) if self.job else None
 
     @property
@@ -168,7 +168,7 @@ class Timetable:
         return [item.key.removeprefix(self._jobs) for item in self.jobs()]
 
     def due(self, now: datetime) -> list[Due]:
-        """Return the jobs that are due, the earliest first. This also removes the picks that are too old."""
+        """Return the jobs that are due, the earliest first. This also deletes stale picks."""
         items: list[Item] = []
         while True:
             page = self._store.ls(self._due, end=self._after(now), after=items[-1].key if items else None)
@@ -185,8 +185,8 @@ class Timetable:
         """Start picking the first `count` jobs in the offer's key range that are still due and not picked.
 
         The returned function waits for the response. It returns each picked job with the key of its pick, and the
-        number of offered jobs that the cluster picked or skipped. A job that the cluster cannot pick is returned with
-        an empty key, and schedulers may race for it.
+        number of offered jobs that the cluster picked or skipped. If the cluster cannot pick a job, the job is returned
+        with an empty key, and several schedulers might race for it.
         """
         if not offer or self._store.release < CLAIM_RELEASE:  # Earlier releases have no command for a pick.
             return lambda: (dict.fromkeys(offer[:count], ""), len(offer[:count]))
@@ -225,7 +225,7 @@ class Timetable:
     def replace(self, stored: Stored, value: Value | None, *, is_exempt: bool = True) -> bool:
         """Write a job, or delete the job if `value` is None. Returns False if the job has changed since `stored`.
 
-        Unless the write `is_exempt`, the quota may reject it.
+        The write is subject to the quota only if `is_exempt` is false.
         """
         unchanged = [_is_as_read(self._jobs + stored.id, stored.job), _is_as_read(self._last + stored.id, stored.last)]
         writes = self._writes(stored.id, stored.value, value)
@@ -274,7 +274,10 @@ class Timetable:
         return Due(due_time, job_id, item.created)
 
     def _writes(self, job_id: str, former: Value | None, value: Value | None) -> list[Operation]:
-        """Return the operations that replace a job's `former` value and move its key under due/. None means absent."""
+        """Return the operations that replace a job's `former` value with `value`, and move its key under due/.
+
+        Either value is None if the job does not exist at that point.
+        """
         key = self._jobs + job_id
         writes: list[Operation] = [Put(key, msgspec.msgpack.encode(value)) if value else Delete(key)]
         if former and former.due:

@@ -2,9 +2,9 @@
 
     redpaxos lock run beat -- celery -A shop beat -S redpaxos.celery:DatabaseScheduler
 
-Beat sends as with `Scheduler`: it records the run in the cluster while it holds the lock, and then hands the task to
-the broker. The row gets its `last_run_at` after that. Before each task, beat checks whether the tables were edited,
-unless it has just read them.
+Beat sends a task in the same way as with `Scheduler`. It records the run in the cluster while it holds the lock, and
+then hands the task to the broker. The row's `last_run_at` is updated last. Before each task, beat checks whether the
+tables were edited, unless it has just read the tables.
 
 A one-off row is *spent* once it has been sent.
 """
@@ -38,8 +38,8 @@ class DatabaseScheduler(Scheduler):
 
     Interval, crontab, solar and clocked rows work, with their time zones, start times and expiry. A row that is enabled
     or rescheduled is due only after that edit, except that a re-enabled clocked row is sent immediately. A one-off row
-    is disabled once it is sent. Renaming a row or resetting its `last_run_at` repeats nothing. While the database is
-    unreachable, beat continues with the rows that it has read.
+    is disabled once it is sent. Renaming a row or resetting its `last_run_at` does not repeat a run. While the database
+    is unreachable, beat continues with the rows that it has read.
     """
 
     max_interval = 5.0  # An edit therefore takes effect within five seconds.
@@ -65,7 +65,10 @@ class DatabaseScheduler(Scheduler):
             self._tables.add(name, fields, self.app, self._failures)
 
     def schedules_equal(self, old: Any, new: Any) -> bool:
-        """Skip beat's comparison of all entries in each tick. This scheduler plans again when they change."""
+        """Return True, so that beat does not compare all entries in each tick.
+
+        This scheduler rebuilds its agenda itself when the entries change.
+        """
         return True
 
     def apply_entry(self, entry: RowEntry, producer: Any = None) -> None:
@@ -140,7 +143,7 @@ class DatabaseScheduler(Scheduler):
         self._rest_until = end + min(_REST_FACTOR * (end - begin), _LONGEST_REST)
 
     def _retire(self, entry: RowEntry) -> None:
-        """Disable a one-off row that was sent. Until then, its record prevents it from being sent again."""
+        """Disable a one-off row that was sent. Until that succeeds, the row's record prevents a second send."""
         # The entry stays in the schedule, because the agenda has its name. With this `retry_at` it is never due.
         self.schedule[entry.name].retry_at = time.monotonic() + FOREVER_SECONDS
         with self._tables.logging_errors():

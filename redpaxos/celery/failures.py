@@ -14,7 +14,7 @@ _log = getLogger(__name__)
 class Failures:
     """The errors that one beat has logged, so that a task that fails in each tick does not fill the log.
 
-    An error is logged again only if the same step of its task has succeeded in between, or has raised another error.
+    A repeated error is logged again only if the failing step has meanwhile succeeded or raised a different error.
     """
 
     def __init__(self) -> None:

@@ -1,6 +1,6 @@
 """Execute a Celery task once, however often the broker delivers it.
 
-A *delivery* is one handover of a message from the broker to a worker. Jobs and their records are those of
+A *delivery* is one handover of a message from the broker to a worker. The terms *job* and *record* are defined in
 redpaxos/once/.
 """
 
@@ -52,23 +52,27 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         def pay(number):
             return bank.transfer(number)
 
-    The options are the arguments of `redpaxos.once.once`, with `once_` before each. Two defaults differ:
+    The options are the arguments of `redpaxos.once.once`, each prefixed with `once_`. Two defaults differ:
 
-    - Without `once_key` the task's id is its key. So a message counts once, and each `delay()` is another job.
+    - Without `once_key` the key is the task's id. Each message is then executed once, and each `delay()` creates a new
+      job.
     - `once_keep` is seven days.
 
-    With `once_keep=0` a task runs one at a time, and again afterwards. Its default key is then its name with its
-    arguments.
+    With `once_keep=0` runs of the task never overlap, but a later call runs the task again. The default key is then the
+    task's name and arguments.
 
-    The broker delivers the task again if its worker dies. A worker that cannot begin, because the cluster is
-    unreachable or `once_wait` has expired, puts the task back into its queue. A message whose job is done never fails
-    because of its result: if that is lost, or Celery cannot serialize it, the task succeeds with
-    `{"ResultNotStoredError": reason}`. The rest of its chain gets that dict, and no error callback runs. If the result
-    is lost, another message with the same key fails with that error.
+    The broker delivers the task again if its worker dies. A worker requeues the task if it cannot begin because the
+    cluster is unreachable or `once_wait` has expired.
 
-    A worker waits for another for at most a tenth of the task's time limit. With `once_keep=0`, a message that is still
-    queued when a run ends starts a new run. With JSON results, a return annotation that Celery cannot serialize raises
-    RejectedError before any work: a dataclass, or a model without `pydantic=True`.
+    Once the job is done, a problem with its result never fails the message that ran the job. If the result is lost, or
+    Celery cannot serialize it, the task succeeds with `{"ResultNotStoredError": reason}`. The rest of the task's chain
+    gets that dict, and no error callback runs. If the result is lost, another message with the same key fails with that
+    error.
+
+    A worker waits for another worker for at most a tenth of the task's time limit. With `once_keep=0`, a message that
+    is still queued when a run ends starts a new run. With JSON results, a return annotation that Celery cannot
+    serialize raises RejectedError before the task does any work. This applies to a dataclass, and to a model without
+    `pydantic=True`.
     """
 
     acks_late = True
@@ -114,9 +118,10 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
 
     @cached_property
     def _codec(self) -> ResultCodec:
-        """Return how results are stored.
+        """Return the codec that stores this task's results.
 
-        Raises RejectedError if the return annotation shows that Celery would fail the task after its work.
+        Raises RejectedError if the return annotation shows that Celery could not store the result, and so would fail
+        the task after the work is done.
         """
         classes = result_classes(self.run, self._celery_can_serialize)
         # `records` are dataclasses, Structs, named tuples and models. `once` can store them, but Celery may not.
@@ -173,8 +178,9 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     def _answer_without_result(self, error: ResultNotStoredError) -> dict[str, str]:
         """Handle a redelivered message whose result was available only to its first delivery.
 
-        The first delivery may be about to store the result in Celery, so wait for that. If its worker has died, succeed
-        on its behalf, or the task would stay pending forever.
+        The first delivery may be about to store the result in Celery, so this delivery waits for that. If the first
+        worker has died, this delivery succeeds with a placeholder result. Otherwise the task would stay pending
+        forever.
         """
         if self._stores_result():
             try:
@@ -197,7 +203,10 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         return self.backend.get_state(self.request.id) not in READY_STATES
 
     def _writable(self, result: Any) -> Any:
-        """Return the result, or a placeholder if Celery would fail the task for being unable to store or send it."""
+        """Return the result, or a placeholder if Celery cannot encode the result for storing or sending.
+
+        Celery would otherwise fail the task.
+        """
         request = self.request
         try:
             if self._stores_result() or request.chord:  # A chord collects its results in the backend in any case.
@@ -229,7 +238,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         return not ignores_result and not isinstance(self.backend, DisabledBackend)
 
     def _within_time_limit(self, seconds: float) -> float:
-        """Return how long this delivery may wait: `seconds`, or less if it has a time limit."""
+        """Return how long this delivery may wait, which is `seconds` capped at a share of the task's time limit."""
         limits = (*(self.request.timelimit or ()), self.time_limit, self.soft_time_limit)
         return min([seconds, *(_WAITING_SHARE * float(limit) for limit in limits if limit)])
 
@@ -274,7 +283,10 @@ def _serializer_of(backend: Any) -> str:
 
 
 def _dumps_models(run: Callable[..., Any]) -> bool:
-    """Return whether the task has the option `pydantic=True`, whose only trace is a wrapper around the function."""
+    """Return whether the task has the option `pydantic=True`.
+
+    Celery does not store that option, so this looks for the wrapper that the option adds to the function.
+    """
 
     def is_celerys(function: Any) -> bool:
         return hasattr(function, "__code__") and function.__code__.co_qualname.startswith("pydantic_wrapper.")
@@ -283,7 +295,10 @@ def _dumps_models(run: Callable[..., Any]) -> bool:
 
 
 def _raising_retry(work: Callable[[], Any]) -> Any:
-    """Run the task, and raise a Retry that it returns. After `return retry(throw=False)` the job is not done."""
+    """Run the task. If the task returns a Retry, raise it.
+
+    The job is not done if the task ends with `return retry(throw=False)`.
+    """
     result = work()
     if isinstance(result, Retry):
         raise result

@@ -3,11 +3,12 @@
     beat/LOCK/TASK       when the task was last sent; for a task that was never sent, when its schedule started
     beat/LOCK/##DIGEST   the task's recent timetables
 
-Beat writes records only while it holds its lock. They are exempt from the quota: there are at most two per task.
+Beat writes records only while it holds its lock. The records are exempt from the quota, because there are at most two
+per task.
 
-A daily task that moves to 16:00 is not due for yesterday's 16:00, nor is a task that comes back after weeks. But in a
-rolling deployment, hosts with the old and the new schedule alternate. So a timetable is only new if no host has used it
-for an hour.
+A new timetable does not apply to the past. A daily task that is moved to 16:00 is not due for yesterday's 16:00, and
+neither is a task that is added back after weeks. In a rolling deployment, however, hosts with the old and the new
+schedule take turns. A timetable therefore counts as new only if no host has used it for an hour.
 """
 
 from contextlib import suppress
@@ -120,7 +121,10 @@ class TaskRecords:
         return f"{self._prefix}##{digest(name)}"
 
     def _has_timetables(self, key: str, value: bytes) -> bool:
-        """Return whether this record lists timetables. The key is ambiguous, because a task name may begin with ##."""
+        """Return whether this record lists timetables.
+
+        The key alone is ambiguous, because a task name can also begin with ##.
+        """
         return key.startswith(f"{self._prefix}##") and value.startswith(b"{")
 
 
@@ -142,7 +146,10 @@ def _changed_timetables(former: dict[str, _Timetables], current: dict[str, str],
 
 
 def _recent(timetables: _Timetables, now: datetime) -> _Timetables:
-    """Return the timetables that other hosts may still use. A time in the future comes from a wrong clock."""
+    """Return the timetables that other hosts might still be using.
+
+    A timetable is also dropped if its retirement time is far in the future, because that time comes from a wrong clock.
+    """
     return {
         timetable: gone_at
         for timetable, gone_at in timetables.items()

@@ -3,7 +3,7 @@
     beat/LOCK/#row/ID   the record of the row with this primary key, as JSON
     beat/LOCK/#tables   the state of the tables when beat last read them, as JSON
 
-The records are authoritative, not the tables, because a database cannot reject writes from a host that lost the lock.
+The records take precedence over the tables, because a database cannot reject writes from a host that lost the lock.
 """
 
 from datetime import datetime, timedelta, tzinfo
@@ -136,7 +136,7 @@ class RowRecords:
         return self._known[row.id].since
 
     def is_spent(self, row: Row) -> bool:
-        """Return whether an enabled row is one-off, and was sent."""
+        """Return whether an enabled row is a one-off row that has already been sent."""
         return self._known[row.id].is_spent
 
     def _edit_of(self, row: Row, reading: Reading) -> datetime | None:
@@ -199,7 +199,11 @@ class RowRecords:
 
 
 def _counts_since(entry: RowEntry, known: _RowRecord | None, now: datetime) -> datetime | None:
-    """Return when the row was last sent, or else when it was saved; None for an interval that waits for its start."""
+    """Return the time from which the row's next run is computed.
+
+    That is when the row was last sent, or when it was saved if it was never sent. Returns None for an interval row that
+    has a start time and was never sent.
+    """
     row = entry.row
     times = []
     if known and known.since:
@@ -219,8 +223,8 @@ def _counts_since(entry: RowEntry, known: _RowRecord | None, now: datetime) -> d
 def _count_from(entry: RowEntry, since: datetime | None, zone: tzinfo) -> None:
     """Set the entry's last run time to `since`, from which Celery computes the next run.
 
-    A row that has not been sent since its start gets a time just before the start. So an interval is first due at the
-    row's start, and a crontab at its first time from then on.
+    If the row has not been sent since its start time, the last run time is set to before the start. An interval row is
+    then first due at its start time, and a crontab row at its first matching time from then on.
     """
     start = entry.row.starts_at
     if start and (since is None or since < start):

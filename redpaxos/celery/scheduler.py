@@ -2,7 +2,7 @@
 
     redpaxos lock run beat -- celery -A shop beat -S redpaxos.celery:Scheduler
 
-The key-value store records when each task was last sent, and the next host resumes from there (see `notes`). Beat
+The key-value store records when each task was last sent, and the next host resumes from there (see records.py). Beat
 writes the record before it sends the task, and only while it holds the lock. No run is therefore sent twice, even by a
 host that was frozen or suspended.
 
@@ -53,7 +53,10 @@ _WATCHDOG_SECONDS = 1.0
 
 
 class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
-    """A task of the schedule. It is handed to the broker in one attempt, because a second one could send it twice."""
+    """A task of the schedule.
+
+    Beat makes only one attempt to hand it to the broker, because a retry could send it twice.
+    """
 
     @wraps(ScheduleEntry.__init__)  # type: ignore[misc]
     def __init__(self, *arguments: Any, retry_at: float = 0.0, **named: Any) -> None:
@@ -71,14 +74,14 @@ class TaskEntry(ScheduleEntry):  # type: ignore[misc] # Celery has no types.
 class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     """Send the tasks of `beat_schedule` from one of many hosts, each run at most once.
 
-    It finds the cluster and the lock in the environment, as `redpaxos lock run beat -- celery -A shop beat` sets it.
-    Name it with `-S redpaxos.celery:Scheduler`, or in the settings::
+    It finds the cluster and the lock in the environment variables that `redpaxos lock run beat -- celery -A shop beat`
+    sets. Select the scheduler with `-S redpaxos.celery:Scheduler`, or in the settings::
 
         app.conf.beat_scheduler = "redpaxos.celery:Scheduler"
 
     If the broker is unreachable or refuses a task, beat retries every ten seconds. A task that cannot be loaded or sent
-    is logged once, and the others continue. A new or rescheduled task is not sent for times in the past. A frozen host
-    may still send its one recorded run when it resumes.
+    is logged once, and the others continue. A new or rescheduled task is not sent for times in the past. When a frozen
+    host resumes, it might still send the one run that it had already recorded.
     """
 
     Entry = TaskEntry
@@ -121,7 +124,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
 
     @property
     def producer(self) -> Any:
-        """Return a producer that connects on first use. Celery's own would wait here for an unreachable broker."""
+        """Return a producer that connects on first use. Celery's default would block here while the broker is down."""
         return self.Producer(self.connection, auto_declare=False)
 
     @wraps(Beat.tick)
@@ -142,7 +145,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         return min(pause, _WATCHDOG_SECONDS) if watchdog_file else pause
 
     def apply_async(self, entry: ScheduleEntry, producer: Any = None, advance: bool = True, **options: Any) -> Any:
-        """Record that the task is sent, and send it. An error is logged. Raises SystemExit if the lock was lost."""
+        """Record the task as sent, and then send it. Logs any error, but raises SystemExit if the lock was lost."""
         result = None
         with self._failures.contain(entry.name, "failed to be sent"):
             self._reach_broker(entry)
@@ -202,7 +205,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
             self._resume()
 
     def _was_clock_ahead(self) -> bool:
-        """Return whether the clock was set back. Celery would wait for the clock to catch up."""
+        """Return whether the clock was set back, in which case Celery would wait for the clock to catch up."""
         return self._now() < self._ticked_at - CLOCK_ERROR
 
     def _resume(self) -> None:

@@ -137,9 +137,9 @@ def _row_of(model: Any, app: Any, failures: Failures) -> Row:
 
 
 def _task_of(model: Any, app: Any, failures: Failures) -> dict[str, Any] | None:
-    """Return the arguments of the row's entry, as django-celery-beat reads them.
+    """Return the arguments for the row's entry, as django-celery-beat reads them.
 
-    A row that it cannot read is logged.
+    If django-celery-beat cannot read the row, the error is logged and the result is None.
     """
     with failures.contain(model.name, _UNREADABLE):
         entry = ModelEntry(model, app=app)
@@ -150,7 +150,7 @@ def _task_of(model: Any, app: Any, failures: Failures) -> dict[str, Any] | None:
 
 
 def _in_utc(time: datetime | None) -> datetime | None:
-    """Convert a time that Django has set itself to UTC. Without USE_TZ, Django writes the time of TIME_ZONE."""
+    """Convert a timestamp written by Django to UTC. Without USE_TZ, Django writes naive times in TIME_ZONE."""
     if time is None:
         return None
     if time.tzinfo is None:
@@ -159,5 +159,5 @@ def _in_utc(time: datetime | None) -> datetime | None:
 
 
 def _for_column(time: datetime) -> datetime:
-    """Return a time as django-celery-beat stores `last_run_at`: without USE_TZ, in UTC and without a zone."""
+    """Convert a time to the form that django-celery-beat uses for `last_run_at`. Without USE_TZ, that is naive UTC."""
     return time if settings.USE_TZ else time.astimezone(UTC).replace(tzinfo=None)

@@ -28,8 +28,8 @@ def timetable_of(entry: Any, zone: tzinfo) -> str:
 def zone_of(entry: Any, zone: tzinfo) -> tzinfo:
     """Return the time zone in which Celery evaluates the entry's timetable.
 
-    Celery adds days to the time of the last run. With the offset of another zone or DST period the sum would be an hour
-    off.
+    Celery finds the next run by adding days to the time of the last run. If that time had the UTC offset of another
+    zone or DST period, the result would be an hour off.
     """
     if not entry.schedule.nowfun:
         return zone
@@ -37,7 +37,10 @@ def zone_of(entry: Any, zone: tzinfo) -> tzinfo:
 
 
 def is_ahead(name: Any, sent_at: datetime, now: datetime) -> bool:
-    """Return whether a task's last run is so far in the future that it must come from a wrong clock. Logs if so."""
+    """Return whether a task's last run is so far in the future that it must come from a wrong clock.
+
+    If so, log a warning.
+    """
     is_in_future = sent_at.astimezone(UTC) > now + CLOCK_ERROR
     if is_in_future:
         _log.warning(
@@ -59,7 +62,7 @@ def aware(time: datetime) -> datetime:
 
 
 def one_line(value: object) -> str:
-    """Format a name or an error as one log line. Users of Django's admin may control its text."""
+    """Format a name or an error as one log line, because users of Django's admin might control its text."""
     return printable(" ".join(str(value).split()))
 
 

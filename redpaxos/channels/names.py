@@ -1,7 +1,8 @@
 """Name the channels of a cluster.
 
-An internal channel names its audience and its sender, so that a Redis ACL can let each node publish only in its own
-name. The part in braces keeps the channels on one shard of a Redis Cluster; its number is always 0.
+The name of an internal channel contains its sender and its target, which is a node or an *audience* such as the
+acceptors. A Redis ACL can therefore let each node publish only under its own name. The hash tag in braces keeps the
+channels on one shard of a Redis Cluster. The number in the tag is always 0.
 """
 
 import re
@@ -47,7 +48,7 @@ class Channels:
         return f"{self._prefix}:{target}:from:{source}"
 
     def incoming(self, target: str) -> str:
-        """Return the pattern of an audience or a node, which matches the channels of all senders."""
+        """Return the pattern that matches the channels from all senders to this audience or node."""
         return f"{self._prefix}:{target}:from:*"
 
     def everything(self) -> str:
@@ -60,7 +61,7 @@ class Channels:
 
     @staticmethod
     def sender(channel: str) -> str:
-        """Return the sender that an internal channel names, or raise MalformedError if it names several."""
+        """Return the sender in an internal channel's name. Raises MalformedError if the name has several senders."""
         source = channel.partition(":from:")[2]
         if ":" in source:
             # A Redis ACL that lets n1 publish on `*:from:n1` also allows `…:from:n2:from:n1`, which poses as n2.

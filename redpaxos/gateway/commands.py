@@ -8,9 +8,10 @@ These differences from Redis are in addition to those in docs/gateway.md:
 - SCAN, KEYS, FLUSHDB and FLUSHALL work only outside scripts and MULTI. Flushing needs permission for all keys.
 - HSCAN, SSCAN and ZSCAN return everything in one reply.
 - A PSUBSCRIBE pattern must start with one of the user's prefixes. Inside a script, PUBLISH returns 1.
-- A script may catch the errors of SELECT and INFO, and stays in the connection's database.
-- A gateway may forget the script of an EVAL that failed.
-- PEXPIRETIME is exact at the gateway that set the expiry. Others report the actual expiry, which is slightly later.
+- SELECT and INFO fail in a script, but the script can catch these errors. It stays in the connection's database.
+- A gateway might forget the script of an EVAL that failed.
+- PEXPIRETIME is exact at the gateway that set the expiry. Other gateways report the actual expiry, which is slightly
+  later.
 - Line breaks in an error message become spaces.
 """
 

@@ -41,7 +41,7 @@ class Contents(NamedTuple):
     words: list[bytes]  # A string; a set's members; or alternating fields and values, or members and scores.
 
     def names(self) -> list[bytes]:
-        """Return the string, the fields or the members."""
+        """Return a list of a hash's fields, a set's or sorted set's members, or a string's one value."""
         return self.words[::2] if self.kind in (HASH, ZSET) else self.words
 
 

@@ -150,7 +150,10 @@ class RequestParser:
         return number, end + len(_END)
 
     def _read_line(self) -> list[bytes] | None:
-        """Return the words of an inline command, as people and health checks type it; None if it is not complete."""
+        """Return the words of an inline command, or None if it is incomplete.
+
+        People and health checks send inline commands.
+        """
         end = self.buffer.find(b"\n", 0, limits.INLINE_BYTES)
         if end < 0:
             if len(self.buffer) >= limits.INLINE_BYTES:
@@ -167,7 +170,10 @@ class RequestParser:
 
 
 class ReplySplitter:
-    """Splits well-formed replies of any depth. The output of clients' commands needs embedded_redis/framing.py."""
+    """Splits a stream of well-formed replies, nested to any depth.
+
+    The output of clients' commands can be malformed, so embedded_redis/framing.py splits that instead.
+    """
 
     def __init__(self) -> None:
         self._buffer = b""

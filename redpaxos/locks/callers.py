@@ -1,11 +1,11 @@
 """Identify the callers of a shared object, and match each `__exit__` call to its `with` statement.
 
 The current thread does not identify a caller, because tasks share a thread, and pools and generators move work between
-threads. A caller is therefore identified by its flow, which represents its `contextvars` context.
+threads. A caller is therefore identified by its *flow*, an object that represents its `contextvars` context.
 
-A caller also knows its ancestors: the flows that its context was copied from. Their number is unbounded, because
-asgiref's `sync_to_async` copies the context for each call and copies the values back, and each task may start another
-indefinitely. A new flow therefore keeps only the ancestors that a lock may still look up.
+A caller also knows its ancestors: the flows that its context was copied from. The number of ancestors is unbounded, for
+two reasons. asgiref's `sync_to_async` copies the context for each call and copies the values back. Also, each task can
+start another task, without end. A new flow therefore keeps only the ancestors that a lock might still look up.
 
 Python does not tell `__exit__` which `with` is exiting. But each `with` fetches `__exit__` just before it calls
 `__enter__`, and drops it when the statement finishes. `ends_block` relies on this: each fetch creates a Block, which
@@ -90,7 +90,10 @@ def begin_flow() -> None:
 
 
 def _still_needed(flows: tuple[Flow, ...]) -> list[Flow]:
-    """Return the flows that are the nearest ancestor for at least one owner; see Flow.keep_for()."""
+    """Return the flows that a caller can still look up. For each owner, that is the nearest flow kept for it.
+
+    An owner is an object that was passed to Flow.keep_for().
+    """
     needed = []
     answered: set[int] = set()
     for flow in flows:
@@ -166,7 +169,8 @@ _next = threading.local()
 class _StackExit(partial[Any]):
     """An `__exit__` that was fetched from its class, as ExitStack does.
 
-    The instance is unknown at that point, so the block is passed only if that instance was entered right afterwards.
+    The instance is unknown at that point, so `__exit__` receives the block only if its instance was entered right after
+    the fetch.
     """
 
     def __get__(self, subject: object, kind: type | None = None) -> Callable[..., Any]:
@@ -238,7 +242,7 @@ def enter_held(self: S) -> S:
     """The `__enter__` of an object that is already held when its `with` starts, such as a queue item.
 
     If an exception interrupts the start of the statement, the caller has no reference to the object yet, and could
-    never release it. In that case this calls the object's `_abandon`, which releases it without waiting.
+    never release the object. This function then calls the object's `_abandon`, which releases it without waiting.
     """
     try:
         Block.of(self).end = self._abandon

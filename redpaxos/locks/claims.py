@@ -1,9 +1,9 @@
 """Read the queue of claims to a lock, and decide which claim is first. holding.py creates and removes the claims.
 
-A claim is an ephemeral key that consists of a prefix such as `lock/NAME/#` and the revision at which it was written.
-That revision is the claim's fencing token. A rule determines which earlier claims block a claim, so that locks,
-semaphores and read-write locks share this code. A waiter watches only the claim that blocks it, so an unlock wakes few
-callers. Hunt and others, "ZooKeeper" (2010), section 2.4.
+A claim is an ephemeral key. Its name is a prefix such as `lock/NAME/#`, followed by the revision at which the key was
+written. That revision is the claim's fencing token. A rule determines which earlier claims block a claim, so that
+locks, semaphores and read-write locks share this code. A waiter watches only the claim that blocks it, so an unlock
+wakes few callers. See Hunt and others, "ZooKeeper" (2010), section 2.4.
 """
 
 import os
@@ -70,7 +70,7 @@ class Line(Struct, frozen=True):
     async def obstacle_in(self, engine: Engine, page: Found, skip: int, deadline: float) -> str | None:
         """Return the key or prefix that blocks a claim, or None if the claim is first.
 
-        `page` lists the earlier claims, nearest first, after `skip` items to ignore. As long as the rule finds no
+        `page` lists the earlier claims, nearest first. Its first `skip` items are ignored. As long as the rule finds no
         obstacle, this reads further pages, because an even earlier claim may still block.
         """
         ahead = list(page.items[skip:])
@@ -85,7 +85,8 @@ class Line(Struct, frozen=True):
     async def is_blocked(self, thread: ClientThread, deadline: float) -> bool:
         """Return whether a new claim would have to wait.
 
-        This first waits for the client's own unlocks, so that a caller never sees a lock that it released as held.
+        This first waits for the client's own unlocks, so that a lock never appears held to the caller that has released
+        it.
         """
         engine = thread.engine
         seconds = deadline - engine.loop.now
@@ -96,7 +97,7 @@ class Line(Struct, frozen=True):
 
 
 class ClaimQueue:
-    """The queue of claims to one name. A subclass may have other keys (`ROOT`) and another rule (`line`)."""
+    """The queue of claims to one name. A subclass can override the key prefix (`ROOT`) and the rule (`line`)."""
 
     ROOT = LOCKS
     NOUN = "lock"  # For messages.
@@ -124,11 +125,11 @@ class ClaimQueue:
 
     @never_ends_silently
     def observe(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
-        """Yield the holder's claim, or None if there is none: first the current one, and then at each change.
+        """Yield the current holder's claim, and then yield again whenever the holder changes. None means no holder.
 
         A holder that came and went between two reads is skipped. Raises NotDoneError if the first answer takes
-        `timeout` seconds, and when the client is closed or only another cluster answers. After the first answer, it
-        waits for a cluster that is down. `stop()` of the result ends it from any thread.
+        `timeout` seconds, if the client is closed, or if only a different cluster answers. After the first answer, the
+        iterator waits through any outage. Any thread can end the iteration by calling the iterator's `stop()`.
         """
         thread = self._store.session.thread
 
@@ -199,7 +200,8 @@ async def await_change(
 ) -> None:
     """Wait until a key with this prefix changes after this revision, but at most `seconds`.
 
-    With `only_removal`, only a removal counts. This may return without any change, so the caller reads the keys again.
+    With `only_removal`, only a removal counts. This can return although nothing has changed, so the caller must read
+    the keys again.
     """
     position = Changes(prefix, revision + 1)
     until = engine.loop.now + min(seconds, _CHECK_SECONDS)

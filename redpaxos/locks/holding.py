@@ -1,16 +1,16 @@
 """The lifecycle of one acquisition and its token, shared by locks, recipes and leaders.
 
-The client's thread creates the claim, hands it to the caller once it is first, watches it, and removes it. Callers only
-post to that thread. An exception may therefore interrupt a caller at any line, a caller may release from anywhere, and
-every timeout is enforced whether or not the caller is running.
+The client's thread creates, watches and removes the claim. It hands the claim to the caller once the claim is first in
+its queue. Callers only post to that thread. It is therefore safe for an exception to interrupt a caller at any line,
+and for a caller to release from anywhere. Every timeout is enforced whether or not the caller is running.
 
 The cluster expires a session no earlier than `ttl` after the session's last request, and the client knows that time
 from the responses. A holder therefore needs only its own clock: it treats the claim as lost after two thirds of the
 `ttl`, which leaves a third to stop its work.
 
-A line's `opening` is a transaction to execute once the claim is first, and its `search` lets the store choose a free
-key to claim. Each *attempt* of acquire() creates one claim. The *handover* is the reply that delivers that claim to the
-caller.
+A Line (claims.py) describes the queue. Its `opening` is a transaction to execute once the claim is first, and its
+`search` lets the store choose a free key to claim. Each *attempt* of acquire() creates one claim. The *handover* is the
+reply that delivers that claim to the caller.
 """
 
 import logging
@@ -101,7 +101,7 @@ class Holding(Event):
 
     @property
     def token(self) -> int:
-        """Return the fencing token; 0 before the claim is held, after it is released, and in a forked process."""
+        """Return the fencing token, or 0 before the claim is held, after it is released, and in a forked process."""
         if self.claim is None or self.is_over:
             return 0
         return 0 if self._thread.is_forked else self.claim.created
@@ -126,7 +126,7 @@ class Holding(Event):
     ) -> bool:
         """Create a claim, and return whether it became first within `wait` seconds. Otherwise the claim is removed.
 
-        `timeout` applies to each request. With `claim_ttl`, the claim lasts that many seconds from when it is first,
+        `timeout` applies to each request. With `claim_ttl`, the claim lasts that many seconds after it becomes first,
         even if this process exits.
 
         A caller with a blocked event loop cannot pick up its claim, and would block all other callers. The client's
@@ -163,8 +163,8 @@ class Holding(Event):
     def take(self, prize: object) -> bool:
         """Return True for the first call with this `prize`, and False for all later calls from any thread.
 
-        This resolves two races: a caller picking up a handover while the client's thread revokes it, and several
-        callers releasing one acquisition. setdefault() is atomic, so there is no mutex that an exception could leave
+        This resolves two races. A caller can pick up a handover while the client's thread revokes it, and several
+        callers can release one acquisition. setdefault() is atomic, so there is no mutex that an exception could leave
         locked.
         """
         ticket = object()
@@ -204,7 +204,7 @@ class Holding(Event):
         return is_new
 
     def watch(self) -> "Holding":
-        """Make the client's thread set the event on a loss, even if no caller polls it. Returns the event."""
+        """Make the client's thread set this event when the claim is lost, even if no caller polls. Returns `self`."""
         if not self._is_watched and self.token:
             self._thread.start(Reply(), self._watch)  # Nothing waits for this reply.
             self._is_watched = True
@@ -243,7 +243,9 @@ class Holding(Event):
             wait_for(self._removed, _LEAVE_SECONDS)
 
     def release(self, timeout: float, *, confirms: bool = True) -> None:
-        """Release the claim, and wait for the removal if possible. If `confirms` is false, wait only after a loss.
+        """Release the claim, and wait for the removal if possible.
+
+        If `confirms` is false, this waits only if the claim is already marked as lost.
 
         Raises LockLostError if the claim was lost before the release, and OutcomeUnknownError if that is not known
         within `timeout` seconds.
@@ -333,7 +335,10 @@ class Holding(Event):
                 self._remove_soon(self._removed, ROUND_TRIP_SECONDS)
 
     async def _prepare(self, claim: Item, claim_ttl: float | None, deadline: float) -> Item | None:
-        """Prepare a claim that is first for its holder, and return it. Returns None if the line's opening fails."""
+        """Prepare the claim for the handover, and return it.
+
+        This runs once the claim is first. Returns None if the line's `opening` transaction fails.
+        """
         loop = self._engine.loop
         execute = self._requests.execute
         opening = self._line.opening
@@ -362,7 +367,7 @@ class Holding(Event):
         return claim
 
     def _limit_pick_up(self, pick_up_by: float, claim_ttl: float | None) -> None:
-        """Schedule the claim's revocation, unless the caller picks it up by this time and within `claim_ttl`."""
+        """Set a timer that revokes the claim unless the caller picks it up by `pick_up_by` and within `claim_ttl`."""
         loop = self._engine.loop
         if claim_ttl:
             pick_up_by = min(pick_up_by, loop.now + claim_ttl)
@@ -408,7 +413,10 @@ class Holding(Event):
             self.set()
 
     def leave_at_exit(self) -> None:
-        """Release the claim at process exit, unless a thread may still rely on it or it should outlive the process."""
+        """Release the claim at process exit.
+
+        The claim is kept if a thread might still rely on it, or if the claim is meant to outlive the process.
+        """
         # A multiprocessing child gets here before it joins its threads, so even non-daemon threads may still run.
         others = [thread for thread in threading.enumerate() if thread is not threading.main_thread()]
         # The acquiring thread may still rely on the claim, and so may any non-daemon thread.

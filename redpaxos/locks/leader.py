@@ -1,10 +1,10 @@
 """Leader election: one of many processes runs a function, and another takes over if it fails.
 
 The leader is the holder of the lock with the same name, and a candidate *campaigns* by waiting for that lock. The
-leader releases the lock only after its function has returned, so two functions overlap only if one does not stop in
-time after a loss.
+leader releases the lock only after its function has returned, so two processes run the function at once only if the old
+leader does not stop in time after losing the lock.
 
-The lock's Holding is also its loss event, and serves as a term's `stop`.
+The lock's Holding (holding.py) is an event that is set when the lock is lost. It serves as the `stop` event of a Term.
 """
 
 import inspect
@@ -62,7 +62,7 @@ class Leader(Described):
 
     - If leadership is lost or the work raises, this process campaigns again, behind the other candidates. The error is
       logged. That applies to SystemExit too, which cannot exit the program from another thread.
-    - If the work returns without being told to, the campaign ends, and the next candidate leads.
+    - If the work returns before `stop` is set, the campaign ends, and the next candidate leads.
     """
 
     def __init__(self, store: KeyValueStore, name: str, work: Callable[[Term], object], holder: str = "") -> None:
@@ -178,7 +178,7 @@ class Leader(Described):
         return True
 
     def _withdraw_seconds(self) -> float:
-        """Return how long to wait for a stopped campaign that has no running work."""
+        """Return how long to wait for a stopped campaign to end, if its work is not running."""
         has_begun = self._holding.acquired_on is not None  # If acquire() has begun, a campaign runs and will end.
         return _WITHDRAW_SECONDS if has_begun else 0.0
 

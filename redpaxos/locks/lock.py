@@ -1,11 +1,11 @@
 """A fair distributed lock. Callers acquire it in request order, and each holder gets a higher fencing token.
 
-A paused holder may believe that it still has the lock, which no lock can prevent. So the system that the holder writes
-to should compare tokens, as `guard` does. Burrows, "The Chubby lock service" (2006), section 2.4.
+No lock can prevent a paused holder from believing that it still has the lock. The system that the holder writes to
+should therefore compare tokens, as `guard` does. See Burrows, "The Chubby lock service" (2006), section 2.4.
 
-Many callers may share one Lock, so it must track which caller owns each acquisition. It identifies callers by their
-flows and blocks (callers.py). Each acquisition has its own token, and one *entry* per acquire() call by its holder;
-only a reentrant lock has several entries.
+Many callers can share one Lock, so the Lock must track which caller owns each acquisition. It identifies callers by
+their `contextvars` contexts (*flows*) and `with` statements (*blocks*); see callers.py. Each acquisition has its own
+token, and one *entry* per acquire() call by its holder; only a reentrant lock has several entries.
 
 A signal handler may raise between any two lines. Each step that acquires is therefore inside a `try` that undoes it,
 and each step that releases is idempotent.
@@ -41,16 +41,16 @@ T = TypeVar("T")
 class LockOptions(TypedDict, total=False):
     """Additional keyword arguments of `client.lock`.
 
-    - `wait`: how many seconds `with` and `acquire()` wait for other callers; by default without a limit.
-    - `blocking_timeout`: the same, as redis-py calls it. `blocking=False` is `wait=0`.
+    - `wait`: how many seconds `with` and `acquire()` wait for other callers. By default there is no limit.
+    - `blocking_timeout`: redis-py's name for `wait`. `blocking=False` is `wait=0`.
     - `on_lost`: called without arguments when `lost` is set, on its own thread. In asyncio the event loop calls it. Its
-      exceptions are logged, including SystemExit, which ends an event loop but cannot end the program from another
+      exceptions are logged. That includes SystemExit, which ends an event loop, but cannot end the program from another
       thread.
     - `reentrant`: the caller that holds the lock may acquire it again, also through another reentrant object of this
       client.
     - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves
-      one of the two round trips of a free lock. In return, other callers see the lock held a moment longer, and a loss
-      that `lost` has not noticed raises no error.
+      one of the two round trips of a free lock. The cost is that other callers see the lock held a moment longer, and
+      that the release does not report a loss unless `lost` is already set.
 
     >>> lock = cluster.lock(
     ...     "report", wait=5, on_lost=lambda: print("stop!"), reentrant=True
@@ -88,9 +88,9 @@ class Lock(ClaimQueue, Described):
 
     Each acquisition has its own `token`, `guard` and `lost`:
 
-    - A caller that has used the object reads those of its own acquisition. Its `token` is 0 after the release.
-    - A task or thread that a holder has started with its context reads those of that holder.
-    - Any other thread reads those of the only holder. If several callers have acquired the object, the thread gets
+    - A caller that has used the object gets the values of its own acquisition. Its `token` is 0 after the release.
+    - A task or thread that inherited a holder's context gets that holder's values.
+    - Any other thread gets the values of the only holder. If several callers have acquired the object, the thread gets
       RejectedError, so pass it the token or the guard instead.
 
     A `with` releases what it has acquired, even if it ends on another thread, as a FastAPI dependency does.
@@ -99,9 +99,9 @@ class Lock(ClaimQueue, Described):
     `__del__`, in a generator that the garbage collector closes, and in an exit handler.
 
     - An exception, Ctrl-C or `sys.exit()` that leaves a `with` releases the lock.
-    - So does an exception from another thread, such as dramatiq's time limit. It ends a wait for the lock within half a
-      second.
-    - If the program exits without a release, the lock is released after the last exit handler. That also holds in a
+    - So does an exception from another thread, such as dramatiq's time limit. Such an exception interrupts a wait for
+      the lock within half a second.
+    - If the program exits without a release, the lock is released after the last exit handler. The same applies in a
       child of `multiprocessing`. The program waits up to two seconds for the cluster; after that, `ttl` frees the lock.
     - If a daemon thread holds the lock at exit, the lock stays for its `ttl`, because the thread may still be running.
     - If a signal kills the program, as with `Pool.terminate()`, the lock stays for its `ttl`. A handler that calls
@@ -182,11 +182,13 @@ class Lock(ClaimQueue, Described):
     def lost(self) -> Event:
         """Return an event that is set when the holder must stop.
 
-        That is a third of `ttl` before the cluster can give the lock to another caller. The event is set when the
-        cluster has confirmed nothing for two thirds of `ttl`, the client is closed, or the claim is found removed. A
-        paused process finds it set as soon as it runs again. It stays set; each acquisition has its own event.
+        The holder then has a third of `ttl` before the cluster can give the lock to another caller. The event is set
+        when the cluster has confirmed nothing for two thirds of `ttl`, the client is closed, or the claim is found
+        removed. A paused process finds it set as soon as it runs again. The event is never cleared, because each
+        acquisition has its own.
 
-        After a suspended host wakes up, or `kv del` removes the lock, the event can take up to a third of `ttl`.
+        After a suspended host wakes up, or `kv del` removes the lock, it can take up to a third of `ttl` until the
+        event is set.
         """
         return self._losses.of(self._holding())
 
@@ -252,7 +254,8 @@ class Lock(ClaimQueue, Described):
         If so, it stays held for its whole `ttl`, counted from the beginning of this call.
 
         Plan to finish a little earlier, to allow for clock drift. Raises NotDoneError if there is no answer within
-        `timeout` seconds. Then count on the lock only for `ttl` from the start of the last call that returned True.
+        `timeout` seconds. In that case, rely on the lock only for `ttl` seconds from the start of the last call that
+        returned True.
         """
         timeout = self._store.seconds(timeout)
         holding = self._holding()
@@ -265,9 +268,9 @@ class Lock(ClaimQueue, Described):
     def release(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Release the lock. Even if this fails, the lock is free after its `ttl` at the latest.
 
-        - Any caller may release a lock that is not reentrant. If it has not acquired the lock, it releases the oldest
-          acquisition. For a semaphore or a read lock, it prefers acquisitions made without a `with`, and among those
-          its own thread's.
+        - Any caller may release a lock that is not reentrant. A caller that has not acquired the lock releases the
+          oldest acquisition. For a semaphore or a read lock, acquisitions made without a `with` come first, and among
+          them those of the caller's own thread.
         - With `confirm_release=False` this returns immediately, unless `lost` is set.
         - It also returns immediately, and reports no loss, in a finalizer that runs on the client's own thread, because
           no answer can arrive there.
@@ -275,12 +278,11 @@ class Lock(ClaimQueue, Described):
 
         Raises
 
-        - LockLostError if the lock was not held until now. If `lost` was set and the session has ended, the lock counts
-          as lost, though the unlock may have arrived before that end.
-        - OutcomeUnknownError if the cluster does not confirm within `timeout` seconds whether the lock was held until
-          now.
-        - RejectedError if the lock was not acquired, or if a caller whose acquire() has failed would end the `with` of
-          another.
+        - LockLostError if the lock was lost before this release. If `lost` was set and the session has ended, the lock
+          counts as lost, although the unlock might have arrived before the session ended.
+        - OutcomeUnknownError if the cluster does not confirm within `timeout` seconds whether the lock was still held.
+        - RejectedError if the lock was not acquired, or if this caller's acquire() has failed and another caller holds
+          the lock in a `with`.
         """
         self._release(self._releasable(self.callers.current()), self._store.seconds(timeout))
 
@@ -391,8 +393,8 @@ class Lock(ClaimQueue, Described):
         """Return the acquisition that `token`, `guard`, `lost` and holds() refer to for this caller.
 
         This is the caller's own acquisition, or that of the holder that started the caller. Any other caller gets the
-        only acquisition, or the latest if all are released. Raises RejectedError if there are several for such a
-        caller.
+        only acquisition, or the latest if all are released. If several are unreleased, such a caller gets
+        RejectedError.
         """
         if (mine := self._own(self.callers.current())) is not None:
             return mine
@@ -422,8 +424,9 @@ class Lock(ClaimQueue, Described):
     def _releasable(self, caller: Caller) -> Holding | None:
         """Return the acquisition that release() should end for this caller, or None if there is none.
 
-        This is the caller's own acquisition. A caller without one may release another's, as with `threading.Lock`,
-        preferring a holder whose context it inherited. A reentrant lock can be released only by its own thread.
+        This is the caller's own acquisition. A caller without one may release another caller's acquisition, as with
+        `threading.Lock`. In that case, a holder whose context the caller inherited comes first. A reentrant lock can be
+        released only by its own thread.
         """
         if (mine := self._own(caller)) is not None:
             return mine
@@ -499,7 +502,7 @@ class Lock(ClaimQueue, Described):
             holding.watch()
 
     def _release(self, holding: Holding | None, timeout: float) -> None:
-        """Undo the last acquire() of this acquisition. If it was the only one, unlock as release() describes."""
+        """Undo the last acquire() of this acquisition. If no other acquire() remains, unlock as release() describes."""
         if holding is None:
             by_whom = " by this caller" if self._is_reentrant else ""
             raise RejectedError(f"{self._what} is not held{by_whom}")
@@ -535,7 +538,10 @@ class Lock(ClaimQueue, Described):
         holding.entries = {}
 
     def _begin_block(self, subject: object) -> Block:
-        """Return the block of the starting `with`, recording the current entries so that a new one can be detected."""
+        """Return the block of the `with` that is starting.
+
+        It records the current entries, so that a new one can be detected.
+        """
         # `subject` is the object in the statement: this lock, or its wrapper for asyncio.
         block = Block.of(subject)
         begin_flow()

@@ -28,7 +28,7 @@ class Losses:
         self.early: list[_EarlyEvent] = []
 
     def of(self, holding: Holding | None) -> Event:
-        """Return this acquisition's event if it is held or was lost. Otherwise return an early event."""
+        """Return the acquisition's event if the acquisition is held or was lost. Otherwise return an early event."""
         # A Holding has a `claim` once acquired, has `is_over` once released, and is set if it was lost.
         if holding is not None and holding.claim is not None:
             was_released = holding.is_over and not holding.is_set()

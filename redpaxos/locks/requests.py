@@ -2,7 +2,8 @@
 
 All of this runs on the client's thread, driven by holding.py.
 
-A line's `lookahead` is the number of earlier claims read per request; with 0 a claim never waits.
+A Line (claims.py) describes the queue. Its `lookahead` is the number of earlier claims that each request reads. If
+`lookahead` is 0, a claim never waits.
 """
 
 import math
@@ -24,7 +25,7 @@ PLACE_LOST = "the caller lost its place"
 
 
 class ClaimRequests:
-    """The requests for one claim in one line, which go through the session with the claim's `ttl`."""
+    """Sends the requests for one claim, through the session that has the claim's `ttl`."""
 
     def __init__(self, session: SessionHandle, line: Line) -> None:
         # The last operation sent to create the claim. Its result contains the claim's key, which the removal needs.
@@ -75,7 +76,7 @@ class ClaimRequests:
         raise OutcomeUnknownError(PLACE_LOST, request_id="")  # The claim is no longer in the queue.
 
     async def search(self, command: ClaimFree, deadline: float) -> ClaimedKey | None:
-        """Claim the first free key, and return it; None if none is free.
+        """Claim the first free key and return it, or return None if no key is free.
 
         Raises OutcomeUnknownError if the session has ended.
         """
@@ -86,7 +87,7 @@ class ClaimRequests:
     async def remove(self, making: PendingOperation, session: ClientSession) -> bool:
         """Remove the claim that this operation created, however long that takes. Return whether it still existed.
 
-        Raises OutcomeUnknownError if the claim is gone but may have existed until this removal.
+        Raises OutcomeUnknownError if the claim is gone, and it is unknown whether this call removed it.
         """
         loop = self._engine.loop
         if not making.reply.outcomes:
@@ -122,8 +123,8 @@ class ClaimRequests:
         """Execute an operation, and return its result.
 
         Raises NotDoneError at the deadline or if the client is closed, and OutcomeUnknownError if the session has
-        expired. NotDoneError refers to the caller's lock: if the operation creates a claim later, that claim is
-        removed.
+        expired. Here NotDoneError means only that the caller does not get the lock. The operation might still create a
+        claim later, and that claim is then removed.
         """
         engine = self._engine
         began = engine.loop.now

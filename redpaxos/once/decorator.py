@@ -37,28 +37,30 @@ def once(
         def pay(number: int) -> str:
             return bank.transfer(number)
 
-    - `cluster` is a client, or a function that connects, which each process calls once. By default that is
+    - `cluster` is a client, or a function that returns one. Each process calls the function once. The default is
       `redpaxos.connect`.
     - `key` names the job in the whole cluster. It is a format string over the arguments, or a function of the same
-      arguments. A key that would hold a memory address raises RejectedError.
+      arguments. A key that would contain a memory address raises RejectedError.
     - `if_died` says what the next caller does if a worker died in the job: "repeat" the job, or "raise"
       WorkerDiedError.
     - `keep` is how many seconds the result is kept, by default forever. After that the job runs again. With 0, only the
-      callers that waited get the result: the job runs one at a time, and again afterwards.
-    - `wait` is how many seconds a caller waits for another one. Then it raises NotDoneError, as it does if the cluster
-      is unreachable.
+      callers that waited get the result. Runs of the job then never overlap, but a later call runs it again.
+    - `wait` is how many seconds a caller waits for another caller before it raises NotDoneError. It also raises that
+      error if the cluster is unreachable.
     - `ttl` is the number of seconds after which a silent worker counts as dead.
 
-    The caller that does the work gets the function's own value, and the others an equal one or ResultNotStoredError. A
-    return annotation that cannot be stored raises RejectedError before the work. An exception is not stored: the next
-    caller tries again. A worker that was replaced during a pause raises LockLostError, and its result is dropped.
+    The caller that does the work gets the function's own return value. The other callers get an equal value, or
+    ResultNotStoredError. A return annotation that cannot be stored raises RejectedError before the work. An exception
+    is not stored: the next caller tries again. A worker that was replaced during a pause raises LockLostError, and its
+    result is dropped.
 
-    In a format string, `7` and `7.0` give the same key, and the order of a set or dict does not matter. That does not
-    hold inside your own objects or for a key function, so sort there. A custom `__str__` must identify its object.
+    In a format string, `7` and `7.0` give the same key, and the order of a set or dict does not matter. Values inside
+    your own objects and in a key function are not normalized, so sort those yourself. A custom `__str__` must identify
+    its object.
 
     A result may contain JSON types, NaN, bytes, tuples, sets, dates, decimals, UUIDs, paths, enums, dataclasses, named
-    tuples, deques, and pydantic 2 or msgspec models. Without a return annotation, other callers must have imported its
-    classes. `current_token()` fails in a forked child, so pass the token to it.
+    tuples, deques, and pydantic 2 or msgspec models. Without a return annotation, other callers must have imported the
+    result's classes. `current_token()` fails in a forked child, so pass the token to the child.
     """
     rules = Rules(if_died, to_seconds(keep), to_seconds(wait), to_seconds(ttl))
     checked_cluster(cluster)

@@ -1,11 +1,12 @@
 """Run one call of a job: return the stored result, or do the work while holding the job's lock.
 
-- Before the work, the caller records that it has started. If the next lock holder finds this record, it knows that the
-  worker died.
-- After the work, the caller replaces that record with the result. If the work raised, it deletes the record.
+- Before the work, the caller records that it has started. A later lock holder that finds this start record knows that
+  the worker died.
+- After the work, the caller replaces that record with the result. If the work raised an exception, the caller deletes
+  the record.
 - Cancellation, Ctrl-C and SystemExit leave the record in place, like a crash, because they may interrupt any line.
-- With `keep=0` a result is valid only for callers that arrived before it. A later caller replaces it with its own start
-  record.
+- With `keep=0` a result is valid only for callers that arrived before the result was stored. A later caller replaces
+  the result with its own start record.
 
 `known` is the record as this caller last read or wrote it.
 """
@@ -65,7 +66,7 @@ class WorkerDiedError(OutcomeUnknownError):
 class ResultNotStoredError(RedpaxosError):
     """The job is done, but its result could not be stored.
 
-    Only the caller that did the work got the result. A caller that needs none can continue::
+    Only the caller that did the work got the result. A caller that does not need the result can continue::
 
         with contextlib.suppress(ResultNotStoredError):
             pay(7)
@@ -215,7 +216,7 @@ class Job:
         return not is_same_message
 
     def _try_to_start(self) -> bool:
-        """Record the start and return True, unless the record has changed since it was read or the lock is lost."""
+        """Record the start of the job, and return True. Returns False if the record has changed or the lock is lost."""
         known = self._record.known
         was_started = known is not None and known.state == "started"
         # The record may be this caller's own, from an attempt that got no response.
@@ -260,7 +261,10 @@ class Job:
         return result
 
     def _end_without_result(self, record: JobRecord, why: str) -> None:
-        """Record that the job is done, even at the cluster's quota. Otherwise the next caller would repeat it."""
+        """Record that the job is done, even if the cluster's quota is used up.
+
+        Otherwise the next caller would repeat the job.
+        """
         _log.error("%.200r is done, but other callers will not get its result: %s", self._key, why)
         try:
             self._end(replace(record, why_not_stored=why))

@@ -1,7 +1,7 @@
 """Derive a job's key from the arguments of a call, so that the same call has the same key in every process.
 
 The key is the printed form of the arguments, normalized where equal values print differently: sets and dicts are
-sorted, and 7.0 becomes 7. Ambiguous text is rejected, such as a memory address, which a later object may reuse.
+sorted, and 7.0 becomes 7. Ambiguous text is rejected. An example is a memory address, which a later object can reuse.
 """
 
 import gc
@@ -111,7 +111,7 @@ class _PlainFormatter(Formatter):
         return super().format_field(value if format_spec else self._made_plain(value), format_spec)
 
     def _made_plain(self, value: Any) -> Any:
-        """Return the normalized value, and record it too, because that is what the text shows."""
+        """Normalize a value and return it. The normalized value is recorded too, because it appears in the text."""
         plain = _plain(value)
         if plain is not value:
             self.values.append(plain)
@@ -186,7 +186,7 @@ def _parts_of(values: list[object], text: str) -> list[Any]:
 
 
 def _held_by(part: Any) -> list[Any]:
-    """Return the objects that `part` references, or none if it is a class, a module or a function."""
+    """Return the objects that `part` references. Returns an empty list for a class, a module or a function."""
     if issubclass(type(part), type | ModuleType | FunctionType):
         return []
     if type(part) is dict:

@@ -1,10 +1,11 @@
-"""Store a job's record, which is either absent, says that a caller has started the job, or holds its result.
+"""Store a job's record, which either says that a caller has started the job, or holds the job's result.
 
-A job has the lock `once/KEY`, and its record is JSON under the key `once/KEY`. Only the lock holder writes the record,
-and only if it is unchanged since it was read. A KEY that is not a valid lock name is replaced by a prefix and a digest.
+A job that has not started has no record. Each job has the lock `once/KEY`, and its record is JSON under the key
+`once/KEY`. Only the lock holder writes the record, and only if the record is unchanged since it was read. A KEY that is
+not a valid lock name is replaced by a prefix and a digest.
 
 Some calls had a different KEY in release 3 (keys.py). Such a call acquires the locks of both keys and writes its record
-under both, in one transaction. A release 3 host therefore waits for it and finds its result, and vice versa.
+under both, in one transaction. A release 3 host therefore waits for such a call and finds its result, and vice versa.
 
 A Holding has a `token` only while its lock is held.
 """
@@ -108,7 +109,7 @@ class LockedRecord:
 
     @property
     def is_forked(self) -> bool:
-        """Whether this is a copy in a process that the work has forked."""
+        """Whether this object is a copy in a child process that the job's work has forked."""
         return self._store.session.thread.is_forked
 
     def read(self) -> None:
@@ -120,9 +121,10 @@ class LockedRecord:
         return self._if_unchanged([])
 
     def replace(self, record: JobRecord | None, ttl: float | None = None) -> bool:
-        """Write or delete the record, and return True, if the lock is held and the stored record equals `known`.
+        """Write or delete the record if the lock is held and the stored record equals `known`.
 
-        Otherwise update `known`, or detect that the lock is lost. This blocks while the cluster is unreachable.
+        Returns True on success. On failure, this updates `known`, or detects that the lock is lost. It blocks while the
+        cluster is unreachable.
         """
         values = dict.fromkeys(self.keys, msgspec.json.encode(record) if record else b"")
         if record and len(values[self.key]) > _LARGEST_COPY_BYTES:
@@ -172,9 +174,10 @@ class LockedRecord:
             holding.give_up()
 
     def _if_unchanged(self, writes: list[Operation]) -> bool:
-        """Execute the writes, and return True, if the lock is held and the stored record equals `known`.
+        """Execute the writes if the lock is held and the stored record equals `known`.
 
-        Otherwise update `known`. If the record is unchanged, the lock was lost, and this caller releases it.
+        Returns True on success. On failure, this updates `known`. If the record turns out to be unchanged, the lock was
+        lost, and this caller releases the lock.
         """
         conditions = [holding.guard for holding in self._holdings.values()]
         # A missing key compares equal to the empty value.
@@ -189,7 +192,10 @@ class LockedRecord:
         return outcome.succeeded
 
     def _until_answered(self, conditions: list[Condition], writes: list[Operation]) -> Branch:
-        """Retry the transaction until the cluster responds. If its conditions fail, it returns the stored records."""
+        """Retry the transaction until the cluster responds.
+
+        If a condition fails, the response has the stored records.
+        """
         while True:
             # Retrying is safe: if an earlier attempt changed the record, the conditions fail.
             with suppress(NotDoneError, OutcomeUnknownError):
@@ -211,7 +217,10 @@ class LockedRecord:
             )
 
     def _learn_from(self, items: list[Item | None]) -> None:
-        """Set `known` from the keys' values. If they differ, prefer a finished job, and then the later start."""
+        """Set `known` from the records under the job's keys.
+
+        If the records differ, prefer a finished job, and then the later start.
+        """
         records = [decode_record(item) for item in items if item]
         self.known = max(
             records, key=lambda record: (record.state == "done", record.has_result, record.token), default=None

@@ -49,9 +49,9 @@ class ResultCodec:
         self._may_change = may_change
 
     def records_with(self, result: object, done: JobRecord) -> Iterator[JobRecord]:
-        """Yield the record `done` with the result, and then shorter fallbacks in case the cluster rejects its size.
+        """Yield the record `done` with the result added, and then shorter fallbacks in case it is too large to store.
 
-        The last record has no result, only the reason why.
+        The last fallback has no result. It only says why the result could not be stored.
         """
         plain, is_same = self._plain(result)
         exact, why_not = ("", "") if is_same else self._exact_or_why_not(result)
@@ -82,7 +82,7 @@ class ResultCodec:
     def _plain(self, result: object) -> tuple[bytes, bool]:
         """Return the result as plain JSON, and whether a reader of that JSON would get an equal value.
 
-        The JSON is empty if the result cannot be written, or cannot be read again.
+        The JSON is empty if the result cannot be encoded, or cannot be decoded again.
         """
         with suppress(Exception):
             plain = self._encode(result)
@@ -91,7 +91,7 @@ class ResultCodec:
         return b"", False
 
     def _exact_or_why_not(self, result: object) -> tuple[str, str]:
-        """Return the result's exact form and "", or "" and the reason why it has no exact form."""
+        """Return the pair (exact form, ""), or ("", reason) if the result has no exact form."""
         try:
             return self._exact.encode(result), ""
         except UnstorableError as error:
@@ -177,7 +177,7 @@ def _inside(part: Any) -> tuple[Any, ...]:
 
 
 def _may_be_stored(kind: type) -> bool:
-    """Return whether a class that msgspec does not know may have values that can be stored.
+    """Return whether values of this class might be storable, although msgspec does not support the class.
 
     This is true for pydantic models, dicts and paths, and for general classes such as `object` and `Iterable`.
     """

@@ -1,11 +1,11 @@
 """A barrier, which blocks callers until enough of them have arrived and then releases them together.
 
-Each waiting caller has a *place*: an ephemeral key whose value is the caller's `parties`. Places are ordered by
-revision. One more key, the *gate*, holds the revision of the last place that has passed.
+Each waiting caller has a *place*: an ephemeral key whose value is the `parties` argument of that caller. Places are
+ordered by revision. One more key, the *gate*, holds the revision of the last place that has passed.
 
-A caller that counts enough places beyond the gate advances the gate past them. A caller that times out also writes the
-gate, so that no earlier count can open it. The last caller to leave deletes the gate, because all later places are
-beyond it anyway.
+When a caller counts enough places beyond the gate, it advances the gate past those places. A caller that times out also
+rewrites the gate, so that no other caller can advance the gate based on an outdated count. The last caller to leave
+deletes the gate, because all later places are beyond it anyway.
 """
 
 from contextlib import suppress
@@ -31,8 +31,8 @@ class Barrier(Described):
     ...     list(threads.map(cluster.barrier("start", 3).wait, [10, 10, 10]))
     [None, None, None]
 
-    A caller that dies stops counting after `ttl` seconds. If callers disagree about `parties`, the largest number among
-    them counts. A task keeps counting while its event loop is blocked.
+    A caller that dies is no longer counted after `ttl` seconds. If callers disagree about `parties`, the largest of
+    their values applies. A task is still counted while its event loop is blocked.
     """
 
     def __init__(self, store: KeyValueStore, name: str, parties: int) -> None:
@@ -49,9 +49,9 @@ class Barrier(Described):
     def wait(self, timeout: float | timedelta | None = None) -> None:
         """Block until `parties` callers are waiting, including this one.
 
-        `timeout` limits the wait for them; by default there is no limit. Raises NotDoneError if the caller has left and
-        was not counted. Raises OutcomeUnknownError if it may have been counted: the cluster did not hear from it for
-        `ttl` seconds, or did not answer when `timeout` ended.
+        `timeout` limits the wait for the other callers; by default there is no limit. Raises NotDoneError if the caller
+        has left and was not counted. Raises OutcomeUnknownError if the caller might have been counted. That happens if
+        the cluster did not hear from the caller for `ttl` seconds, or did not answer when `timeout` ended.
         """
         timeout = to_seconds(timeout)
         deadline = Deadline(self._store, timeout)
@@ -119,7 +119,10 @@ class Barrier(Described):
         return False if has_left else None
 
     def _write_gate(self, gate: Item, passed: int, deadline: Deadline, *more: Operation) -> bool:
-        """Set the gate to `passed`, execute `more`, and return True, unless the gate changed after it was read."""
+        """Set the gate to `passed`, execute `more`, and return True.
+
+        Returns False if the gate changed after it was read.
+        """
         unchanged = Condition(gate.key, Subject.REVISION, "=", gate.revision)
         writes = [Put(gate.key, b"%d" % passed), *more]
         return self._store.txn([unchanged], writes, timeout=deadline.request_timeout()).succeeded

@@ -119,7 +119,7 @@ class Ids(Described):
 
 
 def _request_timeout(seconds: float, deadline: float) -> float:
-    """Return the timeout for one request: slightly past the deadline, but at most the call's own `seconds`.
+    """Return the timeout for one request. It ends slightly after the deadline, but is never longer than `seconds`.
 
     A write that timed out exactly at the deadline would often have an unknown outcome.
     """
@@ -127,7 +127,10 @@ def _request_timeout(seconds: float, deadline: float) -> float:
 
 
 def _number(item: Item | None) -> int:
-    """Return the number in a counter's key, or 0 without the key. Raises RejectedError if the key has no number."""
+    """Return the number in a counter's key, or 0 if the key is missing.
+
+    Raises RejectedError if the value is not an integer.
+    """
     if item is None:
         return 0
     try:

@@ -17,7 +17,7 @@ _WARNING_INTERVAL_SECONDS = 3600.0
 
 
 class QuotaExemption:
-    """Retries transactions that the quota rejects as exempt transactions, and warns at most once an hour."""
+    """Retries a transaction as exempt from the quota if the quota rejects it. Warns about that at most once an hour."""
 
     def __init__(self, log: Logger) -> None:
         self._log = log
@@ -30,7 +30,10 @@ class QuotaExemption:
         then: Sequence[Operation],
         otherwise: Sequence[Operation] = (),
     ) -> Branch:
-        """Run a transaction as `store.txn()` does. Only a cluster at release 5 still rejects it for the quota."""
+        """Run a transaction as `store.txn()` does, even if the quota is used up.
+
+        A cluster at release 5 does not support the exemption, and still rejects the transaction.
+        """
         try:
             return store.txn(conditions, then, otherwise=otherwise)
         except RejectedError as error:

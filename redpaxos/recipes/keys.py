@@ -1,7 +1,7 @@
 """Helpers for recipes: key names, argument checks, deadlines, and waiting for changes.
 
-A key is *free* while no caller has claimed it, in the way that a worker claims a queue item. A `Free` query finds such
-keys in a range.
+A caller can claim a key, as when a worker claims a queue item. A key is *free* while it has no claim. A `Free` query
+finds the free keys in a range.
 """
 
 import reprlib
@@ -60,7 +60,10 @@ class Deadline:
         return max(0.0, self._end - time.monotonic())
 
     def request_timeout(self) -> float:
-        """Return the timeout for the next request: the client's timeout, but at most a round trip past the deadline."""
+        """Return the timeout for the next request.
+
+        That is the client's timeout, shortened so that it ends at most one round trip after the deadline.
+        """
         limit = self._store.seconds(CLIENT_TIMEOUT)
         if self._seconds == 0:
             return limit  # A timeout of 0 means "do not wait for other callers", not "do not wait for the cluster".
@@ -73,7 +76,7 @@ class Deadline:
     def await_change(self, prefix: str, revision: int) -> None:
         """Wait until a key with this prefix has changed after `revision`, or until the deadline.
 
-        May return earlier.
+        This can return early, without any change.
         """
         # If the cluster is unreachable, the caller's next read raises.
         thread = self._store.session.thread
@@ -107,7 +110,7 @@ class Deadline:
     def await_free(self, free: Free) -> bool:
         """Wait until a key of this range is free for this caller, and return True.
 
-        Returns False at the deadline, and may do so earlier.
+        Returns False at the deadline. It can also return False earlier.
         """
         thread = self._store.session.thread
         # All contenders wait at the leader, which wakes only one of them per free key. None means no response.

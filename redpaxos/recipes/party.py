@@ -1,7 +1,8 @@
 """Group membership: track which members of a party are alive.
 
 A member has a *place*: a claim that never waits, and that expires with the member's session. A Holding
-(locks/holding.py) keeps that claim, and has a `token` only from joining until it is released.
+(locks/holding.py) keeps that claim. The Holding has a `token` only from the time of joining until the claim is
+released.
 """
 
 from collections.abc import Iterator
@@ -51,9 +52,9 @@ class Party(Described):
 
     @property
     def lost(self) -> Event:
-        """Return an event that is set before the others can see this member leave, as `Lock.lost` is.
+        """Return an event that is set when the membership is lost, like `Lock.lost`.
 
-        Then call join() again.
+        The event is set before other members can see this member leave. Call join() again after that.
         """
         return self._losses.of(self._place())
 
@@ -90,7 +91,8 @@ class Party(Described):
         """Yield the current members, and again after each change.
 
         Raises NotDoneError if the cluster is unreachable for `timeout` seconds, by default the client's timeout. With
-        `timeout=math.inf` it survives any outage. `stop()` of the result ends it from any thread.
+        `timeout=math.inf` the iterator survives any outage. Any thread can end the iteration by calling the iterator's
+        `stop()`.
         """
 
         def read(seconds: float) -> tuple[int, list[str]]:

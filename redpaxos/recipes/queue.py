@@ -71,8 +71,8 @@ class EmptyError(NotDoneError, queue.Empty):
 class QueueItem(Described):
     """An item that this worker has claimed.
 
-    A `with` calls done() at its end, or releases the item after an exception. Unless it is done or released, the claim
-    lasts until the client is closed, even if nothing refers to this object any more.
+    A `with` calls done() at its end, or releases the item after an exception. If the item is neither done nor released,
+    the claim lasts until the client is closed, even if nothing refers to this object any more.
 
     >>> mails = cluster.queue("mails")
     >>> id = mails.put("to ann")
@@ -105,8 +105,9 @@ class QueueItem(Described):
     def done(self, then: Sequence[Operation] = (), *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Remove the item from the queue, and execute `then` in the same transaction.
 
-        So these writes are done once for each item. Raises LockLostError if the claim has ended, and nothing was done.
-        After NotDoneError the item is released. After OutcomeUnknownError it is either done or released.
+        The operations in `then` are therefore executed once for each item. If the claim has ended, this changes nothing
+        and raises LockLostError. After NotDoneError the item is released. After OutcomeUnknownError it is either done
+        or released.
         """
         # The claim's key begins with the entry's key, so deleting that prefix removes both.
         self._end_claim([Delete(self._entry_key, prefix=True), Delete(self._value_key)], then, timeout)
@@ -114,8 +115,8 @@ class QueueItem(Described):
     def release(self, *, delay: float | timedelta = 0, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Return the item to its original position in the queue.
 
-        With a `delay`, no worker gets it for that many seconds. Raises the errors of `Lock.release`, or with a delay
-        those of done(). After an error the item is still requeued, but perhaps without the delay.
+        With a `delay`, no worker gets the item for that many seconds. Raises the same errors as `Lock.release`, or as
+        done() if there is a delay. After an error the item is still requeued, but perhaps without the delay.
         """
         if to_seconds(delay) == 0:
             self._check_claimed()
@@ -206,10 +207,10 @@ class Queue(Described):
         """Claim the first free item, and return it. `timeout` limits the wait for one; by default there is no limit.
 
         Without a limit, it also waits for a cluster that is unreachable. It then raises NotDoneError only when the
-        client is closed, or only another cluster answers.
+        client is closed, or when only a different cluster answers.
 
         With a limit, it raises EmptyError if no item was free in time. It raises NotDoneError if the cluster does not
-        answer within the client's timeout, or is silent when a `timeout` above 0 ends.
+        answer within the client's timeout, or has not answered by the time that a positive `timeout` expires.
         """
         if unknown:
             raise unknown_keyword(Queue.get, next(iter(unknown)))
@@ -250,11 +251,11 @@ class Queue(Described):
         raise EmptyError(f"queue {self.name!r} had no free item within {timeout} s")
 
     def size(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
-        """Return how many items are not done, the claimed ones included. This reads a key for each."""
+        """Return the number of items that are not done, including claimed items. This reads one key for each item."""
         return sum(1 for item in self._store.items(self._order, timeout=timeout) if _is_entry(item))
 
     def _search_lines(self, deadline: Deadline) -> Iterator[Line]:
-        """Yield a Line that makes the store claim the first free item, whenever an item is likely to be free.
+        """Yield a Line whenever an item is likely to be free. Each Line asks the store to claim the first free item.
 
         Between two attempts this waits for a free item, until the deadline.
         """
@@ -337,7 +338,7 @@ def _is_entry(item: Item) -> bool:
 
 
 def _keys_of(holding: Holding) -> tuple[Item, Item | None]:
-    """Return the entry of a claimed item, and the key with its value. Both were in the response to the claim."""
+    """Return a claimed item's entry and the key that holds its value. The response to the claim contained both."""
     if holding.found is not None:  # The store has searched for the item.
         return holding.found.item, holding.found.attachment
     assert holding.opened is not None  # The worker has raced for the item.

@@ -1,8 +1,8 @@
 """A fair distributed semaphore, which grants permits in request order.
 
 Like a lock, a semaphore is a queue of claims. Each claim records the number of permits that its caller specified. A
-claim gets a permit when fewer claims are ahead of it than the smallest of these numbers, so no holder ever sees more
-holders than it allows.
+claim gets a permit when fewer claims are ahead of it than the smallest of these numbers, so the number of holders never
+exceeds the limit that any holder specified.
 """
 
 import math
@@ -27,8 +27,8 @@ class Semaphore(Lock):
     ...     [claim.holder for claim in second.holders()], second.locked()
     (['ann', 'bob'], True)
 
-    Threads may share it. Each acquire() takes one permit, which is lost with its holder, as a lock is. If callers
-    disagree about `permits`, the smallest number among the holders and the next caller counts.
+    Threads may share it. Each acquire() takes one permit, which can be lost in the same ways as a lock. If callers
+    disagree about `permits`, the smallest value among the holders and the next caller applies.
     """
 
     ROOT = "semaphore/"
@@ -66,9 +66,10 @@ class Semaphore(Lock):
 
 
 def _obstacle(permits: int, ahead: Sequence[Item]) -> str | None:
-    """Return None if a claim gets a permit. Otherwise return a prefix of the keys of which one must be removed first.
+    """Return None if a claim gets a permit. Otherwise return the common key prefix of the claims that block it.
 
-    `permits` is the claim's own limit, and `ahead` lists the earlier claims, nearest first.
+    One of the blocking claims must be removed first. `permits` is the claim's own limit, and `ahead` lists the earlier
+    claims, nearest first.
     """
     allowed = permits
     for count, item in enumerate(ahead, 1):

@@ -8,5 +8,6 @@ local        tracks which acquisition belongs to which caller
 acquisition  one acquisition, identified by a token and limited by a TTL
 clients      finds the shared cluster client for a redis-py client
 
-An *acquisition* is one period of holding the lock, or one attempt to. Flows and blocks are defined in redpaxos/locks/.
+An *acquisition* is one period of holding the lock, or one attempt to acquire it. A *flow* identifies a caller by its
+`contextvars` context, and a *block* is one `with` statement; see redpaxos/locks/.
 """

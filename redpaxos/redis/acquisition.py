@@ -60,12 +60,12 @@ class Acquisition:
 
     @property
     def is_open(self) -> bool:
-        """Whether its caller has not released it yet. Always False in a forked child."""
+        """Whether the caller has yet to release this acquisition. It is always False in a forked child."""
         return self.forgotten_at == math.inf and not self.is_forked
 
     @property
     def is_forked(self) -> bool:
-        """Whether it was inherited from a parent process."""
+        """Whether this acquisition was inherited from a parent process."""
         return self._process != os.getpid()
 
     def bind(self, client: Client, login: Hashable, name: Any) -> None:
@@ -126,8 +126,8 @@ class Acquisition:
     def abandon(self, error: BaseException | None = None) -> None:
         """Release the lock, unless its caller has already released it or passed it on.
 
-        Without `error` this does not wait. Given the exception that exits a `with`, it may wait briefly for the
-        cluster.
+        `error` is the exception that is exiting a `with`. If it is given, this can wait briefly for the cluster.
+        Otherwise this does not wait.
         """
         holding = self.holding
         if self.is_open and holding is not None:
@@ -209,9 +209,9 @@ class Acquisition:
 
 
 def _give_up_if_removed(lost: "ref[Holding]") -> None:
-    """Release an acquisition that counts as lost, if that is because another process removed its claim.
+    """Release a lost acquisition if the cause of the loss is that another process removed its claim.
 
-    After `sure_until()` the cause may only be an unresponsive cluster, and the lock may then still be held.
+    Once `sure_until()` has passed, the cause could be just an unresponsive cluster, and the lock might still be held.
     """
     holding = lost()
     if holding is not None and time.monotonic() < holding.sure_until():
@@ -224,7 +224,7 @@ def to_bytes(value: Any) -> bytes:
 
 
 def _to_name(key: Any) -> str:
-    """Return the name of the lock for any key that Redis allows. An empty or very long key gets a digest."""
+    """Convert any key that Redis allows to a lock name. The name of an empty or very long key ends in a digest."""
     name = to_bytes(key).decode(errors="backslashreplace").replace("/#", "/%23")  # Lock names cannot contain "/#".
     if 0 < len(name) <= NAME_LENGTH:
         return name

@@ -82,7 +82,10 @@ class OnCluster(Described):
 
     @property
     def local(self) -> Local:
-        """Return the object that has the caller's `token`. A program may assign its own, whose token is then copied."""
+        """Return the object that holds the caller's `token`.
+
+        A program may assign its own object to this property. The token of that object is then copied.
+        """
         return self._local
 
     @local.setter
@@ -123,9 +126,10 @@ class OnCluster(Described):
         return claim
 
     def _bound(self, acquisition: Acquisition) -> Acquisition:
-        """Bind the acquisition to a cluster client unless it already has a suitable one, and return it.
+        """Return the acquisition, after binding it to a cluster client if it has no suitable one.
 
-        If the credentials of `redis` have changed, it gets a new client, because the old ones may be rejected.
+        If the credentials of `redis` have changed, the acquisition gets a new client, because the server might reject
+        the old credentials.
         """
         cluster = self._cluster
         # An explicitly passed client does not depend on the credentials of `redis`.
@@ -144,7 +148,10 @@ class OnCluster(Described):
         blocking_timeout: float | timedelta | None,
         sleep: float | timedelta | None,
     ) -> bool:
-        """Acquire the lock, and record the attempt as the caller's latest. None selects an argument's default."""
+        """Acquire the lock, and record the attempt as the caller's latest.
+
+        An argument that is None gets its default.
+        """
         wait = self._wait_seconds(blocking, blocking_timeout, sleep)
         if token is None:
             # `redpaxos lock ls` shows the token, so the token names its process.
@@ -191,7 +198,10 @@ class OnCluster(Described):
             return found is not None and self._bound(found).is_owned()
 
     def _acquired(self, verb: str) -> Acquisition:
-        """Return the acquisition that the caller may "release", "extend" or "reacquire", or raise as redis-py does."""
+        """Return the acquisition that the caller may act on, or raise LockError as redis-py does.
+
+        `verb` is "release", "extend" or "reacquire".
+        """
         found = self.local.to_act_on()
         if found is None:
             what = _UNLOCKED if verb == "release" else "an unlocked lock"
@@ -205,7 +215,10 @@ class OnCluster(Described):
             self._require(self._bound(acquisition).release(), "release")
 
     def _renew(self, verb: str, seconds: float | timedelta, *, adds: bool = False) -> Literal[True]:
-        """Set the lock's TTL to `seconds`, or with `adds` extend it by that much. `verb` is for error messages."""
+        """Set the lock's TTL to `seconds`, or extend it by `seconds` if `adds` is true.
+
+        `verb` is used in error messages.
+        """
         seconds = to_seconds(seconds)
         with _errors_of_redis():
             found = self._bound(self._acquired(verb))
@@ -213,14 +226,17 @@ class OnCluster(Described):
             return self._require(is_owned, verb)
 
     def _require(self, is_owned: bool, verb: str) -> Literal[True]:
-        """Return True, as redis-py's methods do, or raise their error for a lock that was lost."""
+        """Return True if the lock is owned, and otherwise raise LockNotOwnedError, as redis-py's methods do."""
         if not is_owned:
             raise LockNotOwnedError(f"Cannot {verb} a lock that's no longer owned", lock_name=self.name)
         return True
 
     @contextmanager
     def _releasing(self, acquisition: Acquisition) -> Iterator[None]:
-        """Forget the acquisition once it is known to hold nothing. After another error the caller may try again."""
+        """Forget the acquisition if the block succeeds or raises LockNotOwnedError.
+
+        After any other error the acquisition stays open, so that the caller can try again.
+        """
         try:
             yield
         except LockNotOwnedError:

@@ -28,7 +28,10 @@ _PROBE_SECONDS = 1.0
 
 
 def client_for(server: Any, cluster: str | None) -> Client:
-    """Return this process's client of the cluster. It uses the Redis that the environment names, or else `server`."""
+    """Return this process's shared client of the cluster.
+
+    The client connects through the Redis that the environment names, or else through `server`.
+    """
     return shared_client(cluster, login_of(server), partial(_checked_server, server))
 
 

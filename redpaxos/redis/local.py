@@ -1,10 +1,11 @@
 """Give each caller of a lock object its own acquisition, in place of redis-py's `lock.local`, which has one token.
 
-An acquisition is *open* until its caller releases the lock. A caller is identified by its flow (locks/callers.py). A
-task that a caller starts acts on that caller's behalf.
+An acquisition is *open* until its caller releases the lock. A caller is identified by its *flow*, which represents its
+`contextvars` context (locks/callers.py). A task that a caller starts acts on that caller's behalf.
 
 redis-py also lets one caller acquire the lock and a second caller, which never acquired it, continue with the same
-object. The second caller gets the latest acquisition, unless it may be acting for an earlier one.
+object. The second caller gets the latest acquisition, unless that caller might be acting on behalf of an earlier
+acquisition.
 """
 
 import asyncio
@@ -91,7 +92,11 @@ class Local:
         return None if self._earlier_open() else self._latest
 
     def to_act_on(self) -> Acquisition | None:
-        """Return the open acquisition that the caller may extend or release: its own, or else perhaps the latest."""
+        """Return the open acquisition that the caller may extend or release, or None.
+
+        That is the caller's own acquisition. A caller without an open one gets the latest acquisition, provided that
+        taking it over cannot release another caller's lock by mistake.
+        """
         own = self.own()
         latest = self._latest
         if own is not None and own.is_open:
@@ -120,16 +125,16 @@ class Local:
         return Acquisition(token)
 
     def _made_by(self, runner: object) -> Acquisition | None:
-        """Return own() if this task or thread made it.
+        """Return the result of own() if this task or thread made that acquisition, and otherwise None.
 
-        Under `sync_to_async`, each of its calls has a different flow.
+        Under `sync_to_async`, one thread has a different flow in each call.
         """
         own = self.own()
         is_its_own = own is not None and own.runner == ref(runner)
         return own if is_its_own else None
 
     def _earlier_open(self) -> list[Acquisition]:
-        """Return the acquisitions before the latest that their callers have not released."""
+        """Return the acquisitions that are still open, except for the latest one."""
         # Copy the references atomically, because other threads may acquire concurrently.
         known = [reference() for reference in self._known.keyrefs()]
         earlier = [each for each in (self._overtaken, *known) if each is not None and each is not self._latest]

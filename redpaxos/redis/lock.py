@@ -16,8 +16,8 @@ __all__ = ["Lock", "LockError", "LockNotOwnedError"]
 class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is of another class.
     """A drop-in replacement for redis-py's lock, backed by a cluster, with the same arguments, methods and errors.
 
-    `cluster` is a client or the cluster's name, by default that in REDPAXOS_CLUSTER. The lock reaches the cluster over
-    the Redis that the environment names, or else over that of `redis`::
+    `cluster` is a client or the cluster's name. The default is the name in REDPAXOS_CLUSTER. The lock reaches the
+    cluster over the Redis that the environment names, or else over the server that `redis` connects to::
 
         with Lock(redis.Redis(), "invoices", timeout=60, blocking_timeout=5) as lock:
             send_invoices(lock.fencing_token)
@@ -30,7 +30,7 @@ class Lock(OnCluster, redis.lock.Lock):  # type: ignore[misc] # Its `local` is o
             # This is refused, because it could release the second caller's lock.
             pool.submit(lock.release)
 
-    extend() adds to the lock's remaining TTL, whichever object set it.
+    extend() adds to the lock's remaining TTL, even if another object set that TTL.
 
     A forked child has no token. Pass it `lock.local.token`, and call `do_release(token)` there.
     """

@@ -4,11 +4,12 @@
   matches a response to the wrong attempt.
 - An attempt is open until it gets a definite response. While an attempt is open the command may still be chosen, so
   the call never fails with NotDoneError.
-- A conflict above the revision that an append expects settles all its attempts, because the log never shrinks. A
-  conflict below it settles only one attempt, because another may be executed once the log reaches that revision.
-- A decree is first sent to the owner of first ballots, the only proposer that may skip phase 1. Clients that propose
-  for the same name therefore use the same proposer, which avoids dueling proposers.
-- A proposer may be reachable by clients but cut off from a quorum. The leader has a quorum, so a decree falls back to
+- A conditional append expects the log to end at a given revision. If a conflict shows that the log is past that
+  revision, all attempts are settled, because the log never shrinks. If the log is short of that revision, only one
+  attempt is settled, because another could be executed once the log gets there.
+- A decree is first sent to the proposer that owns the first ballots, because only that proposer may skip phase 1.
+  Clients that propose for the same name therefore use the same proposer, which avoids dueling proposers.
+- A proposer can be reachable by clients but cut off from a quorum. The leader has a quorum, so a decree falls back to
   the leader if another proposer fails.
 """
 
@@ -66,8 +67,8 @@ _Key = tuple[str, str]
 class _UnknownCalls:
     """The calls that finished with an open attempt. The set uses bounded memory and has no false negatives.
 
-    Older calls are hashed to a bit, which several ids share. The client may therefore report an unknown outcome for a
-    call that was not done, which is safe.
+    Each older call is hashed to one bit, and several ids share a bit. The client can therefore report an unknown
+    outcome for a call that was not done, which is safe.
     """
 
     def __init__(self) -> None:
@@ -123,7 +124,7 @@ class _Attempts:
 
     @property
     def may_succeed_unseen(self) -> bool:
-        """Whether the command has been or may still be chosen, although the caller got no response."""
+        """Whether the command might have been chosen, or might still be, although the caller got no response."""
         return bool(self.open) and not self.is_answered
 
     def receive(self, source: str, message: WireMessage) -> None:
@@ -150,7 +151,10 @@ class _Attempts:
             self.ended.finish(message)
 
     def is_past_condition(self, last_revision: int) -> bool:
-        """Return whether a log whose last revision is this one can never again meet the call's condition."""
+        """Return whether `last_revision` is past the revision that the call expects.
+
+        If so, the call's condition can never hold again.
+        """
         expected = self._append.if_last_revision if self._append is not None else None
         return expected is not None and last_revision > expected
 
@@ -345,8 +349,8 @@ class Commands:
     async def _search(self, group: str, asked: ProposerId | None, *, may_stay: bool) -> ProposerId | None:
         """Return the proposer for the next attempt, or None if none is suitable.
 
-        `asked` received the last attempt. With `may_stay`, it may be used again for a decree even if another proposer
-        leads.
+        `asked` is the proposer that received the last attempt. If `may_stay` is true, a decree may use that proposer
+        again even if another one leads.
         """
 
         def is_only_node(proposer: ProposerId, leader: str) -> bool:

@@ -266,7 +266,10 @@ def _where(cluster: str, transport: Transport) -> str:
 
 
 def _is_report_of_new_node(envelope: Envelope) -> bool:
-    """Return whether the frame has only status reports from a node that has no cluster id, as it has not joined."""
+    """Return whether the frame contains only status reports from a new node.
+
+    Such a node has not joined the cluster, and so has no cluster id.
+    """
     return not envelope.cluster_id and all(
         _TOPICS.get(type(group_message.message)) == _REPORTS for group_message in envelope.messages
     )

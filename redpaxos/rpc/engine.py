@@ -43,7 +43,7 @@ class Engine:
         self.run_pass = self.loop.run_pass
 
     async def flush_producers(self, timeout: float) -> None:
-        """Wait for the values of producers that were left open, and warn unless they are committed."""
+        """Wait until the values of unclosed producers are committed. Log a warning if that fails or times out."""
         deadline = self.loop.now + timeout
         for task in list(self.producer_tasks):
             if not await self.loop.wait(task, deadline) or task.outcomes[0][1] is not None:

@@ -149,7 +149,7 @@ class RollCall:
             self._note(report)
 
     def ask(self, thread: ClientThread, target: str, timeout: float) -> Iterator[RawReport]:
-        """Yield the report of each actor of the target that responds within `timeout` seconds."""
+        """Ask the actors of `target` for reports, and yield each report that arrives within `timeout` seconds."""
         for _, message in thread.answers(target, AskReport(), timeout):
             if isinstance(message, Report):
                 report = json.loads(message.json)
@@ -167,7 +167,7 @@ class RollCall:
         return bool(self.actors) and leaders <= self._nodes and expected <= self.reports.keys()
 
     def _has_everyone(self) -> bool:
-        """Return whether, in addition, a proposer and every node that the reports mention have reported."""
+        """Return whether the roll call is complete, and includes a proposer and every node that a report mentions."""
         has_proposer = any(kind == "proposer" for _, kind in self.actors)
         return self.is_complete and has_proposer and self._mentioned <= self._nodes | self._former
 

@@ -47,7 +47,7 @@ class ClientLocks:
 
     @property
     def has_only_overdue_removals(self) -> bool:
-        """Whether claims remain, and all of them are being removed and are past their `lingers_until`."""
+        """Whether the client still has claims, but only ones whose removal has run past its `lingers_until`."""
         are_overdue = [removal.lingers_until <= self._loop.now for removal in self.removals.values()]
         return bool(are_overdue) and all(are_overdue) and not self.kept
 

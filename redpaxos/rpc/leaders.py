@@ -126,7 +126,7 @@ class LeaderFinder:
             self.owner = None
 
     async def require_release(self, release: int, what: str, timeout: float, leaving: tuple[str, ...] = ()) -> None:
-        """Wait until the cluster runs as this release of redpaxos, which the feature named in `what` requires.
+        """Wait until the cluster runs as this release of redpaxos. `what` names the feature that needs the release.
 
         The request asks the leader to finalize the upgrade to that release, ignoring the members that are `leaving`.
         Raises RejectedError if the cluster stays on an older release, and NotDoneError if no leader responds.
@@ -184,8 +184,9 @@ class LeaderFinder:
     async def _hand_over(self, leader: ProposerId, transferee: str, deadline: float, open_attempts: set[int]) -> bool:
         """Ask one leader to transfer leadership, and return whether the transferee is now the leader.
 
-        The message is resent, but the leader acts on it only once. The attempt stays in `open_attempts` from when it is
-        sent until the leader gives a definite response, so that transfer() can distinguish not done from unknown.
+        The message is resent, but the leader acts on it only once. The attempt is added to `open_attempts` when it is
+        sent, and is removed when the leader gives a definite response. transfer() uses that set to choose between
+        NotDoneError and OutcomeUnknownError.
         """
         request = TransferLeadership(transferee, next(self._connection.numbers), leader.incarnation)
         response = await self._connection.ask(

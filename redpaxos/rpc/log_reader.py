@@ -1,9 +1,9 @@
 """Read the log page by page, up to an end that a quorum confirms.
 
-Any node can serve the pages, but it may lag. A reader that reaches the end of that node's log therefore requests the
-*confirmed end*: the end of the log on a node that has just served a linearizable read. The reader continues until it
-gets there. If no quorum confirms an end, the reader logs a warning and stops at the node's end, so that a sole
-surviving node can still be read.
+Any node can serve the pages, but that node might lag. A reader that reaches the end of that node's log therefore
+requests the *confirmed end*: the end of the log on a node that has just served a linearizable read. The reader
+continues until it gets there. If no quorum confirms an end, the reader logs a warning and stops at the node's end, so
+that a sole surviving node can still be read.
 
 `seen_revision` is the highest revision that this client has seen.
 """
@@ -113,7 +113,10 @@ class _End:
         self._has_warned = False
 
     def note_progress(self) -> None:
-        """Defer the next confirmation, except the first: a node that delivers new entries is not partitioned."""
+        """Postpone the next confirmation, because a node that delivers new entries is not partitioned.
+
+        The first confirmation is never postponed.
+        """
         if self._due != -math.inf:
             self._due = time.monotonic() + _QUIET_SECONDS
 
@@ -297,11 +300,14 @@ class LogReader:
         return max(page.end_revision, self._wanted_end(end, node))
 
     def _wanted_end(self, end: _End, node: str) -> int:
-        """Return the revision that a read must reach. Unless it names a node, that covers all this client has seen."""
+        """Return the revision that a read must reach.
+
+        Unless the read names a node, it must include every revision that this client has seen.
+        """
         return end.position if node else max(end.position, self._reads.seen_revision + 1)
 
     def _end(self, request: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool) -> _End:
-        """Create the end of a new read, in the unit of the request. This does not contact a quorum yet."""
+        """Create the _End of a new read, in revisions or slots to match the request. No quorum is contacted yet."""
 
         def confirm() -> int | None:
             if node and not needs_quorum:
@@ -316,7 +322,10 @@ class LogReader:
     def _confirmed(
         self, request: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool
     ) -> LogPage | SlotsPage | LogStart | None:
-        """Return a page that a quorum confirms. Without one, return None, or raise NotDoneError if `needs_quorum`."""
+        """Return a page that a quorum confirms.
+
+        If no quorum does, this returns None, or raises NotDoneError if `needs_quorum` is true.
+        """
         seconds = timeout
         if not needs_quorum:
             # A program that repeatedly reads a sole surviving node waits long only the first time.

@@ -157,7 +157,9 @@ class Reads:
     async def _search(
         self, read: Read, deadline: float, *, has_failed: bool
     ) -> tuple[ProposerId | None, str, Response | None]:
-        """Return the leader if the read needs it, the node to try, and any late response to an earlier attempt.
+        """Search for a node to read from, and return the tuple (leader, node, late response).
+
+        The leader is None unless the read needs it. The late response, if any, answers an earlier attempt.
 
         The response to a search is queued behind everything that Redis has buffered for this client. A response that
         was merely slow therefore arrives during the search, and is not requested twice.
@@ -358,7 +360,7 @@ class Reads:
     async def _await_entry(self, node: str, group: str, question: ReadLog, until: float) -> Response | None:
         """Long-poll a node for an entry, or share the response to an identical request.
 
-        A long poll reserves no window space, because it may wait a long time. A new entry must therefore be sent only
+        A long poll reserves no window space, because it can wait a long time. A new entry must therefore be sent only
         once, however many callers follow the log.
         """
         key = node, group, question.first_revision
@@ -383,7 +385,10 @@ class Reads:
             self._any_node = ""
 
     async def switch_to_leader(self, node: str) -> None:
-        """Send the next reads to the leader, because this node keeps lagging and might again respond first."""
+        """Send the next reads to the leader instead of this node, which keeps lagging.
+
+        An ordinary search could select the same node again, because it takes the first node that responds.
+        """
         self.leave(node)
         await self._find_any(self._loop.now + SEARCH_SECONDS, prefers_leader=True)
 

@@ -283,7 +283,7 @@ class ClientThread:
             self._thread.join()  # The thread has nothing left to do but close its sockets.
 
     def close_soon(self, *, confirms: bool = False) -> None:
-        """Close the client in the background, after its leaders' work has stopped and pending unlocks have finished.
+        """Close the client in the background, after its campaigns have stopped and its pending unlocks have finished.
 
         With `confirms`, the client's thread also waits for the cluster to release what the client still holds.
         """
@@ -375,7 +375,10 @@ class ClientThread:
         self.inbox.append((self._close_sessions, (confirms,), None))  # It stops all tasks, so it cannot run in one.
 
     def _close_sessions(self, confirms: bool) -> None:
-        """Stop all calls and sessions. With `confirms`, keep the transport open until the cluster confirms that."""
+        """Stop all calls and sessions.
+
+        If `confirms` is true, the transport stays open until the cluster confirms that the sessions have ended.
+        """
         if self.is_closed:
             return
         self.is_closed = True

@@ -44,16 +44,18 @@ class SizeEstimate:
         self.size_bytes = size_bytes
 
     def learn(self, answer_bytes: int, *, is_contended: bool) -> None:
-        """Grow immediately after a larger response. Shrink slowly, and only while other requests wait for space.
+        """Update the estimate with the size of a response.
 
-        Thus a client that has made one call at a time for hours is still conservative at the start of a sudden burst.
+        The estimate grows immediately after a larger response. It shrinks slowly, and only while other requests wait
+        for space. A client that has made one call at a time for hours therefore still has a cautious estimate when a
+        burst starts.
         """
         kept_bytes = self.size_bytes * 7 // 8 if is_contended else self.size_bytes
         self.size_bytes = max(kept_bytes, answer_bytes * 5 // 4)
 
 
 class Reservation(Struct, eq=False):
-    """The window space of one request. The response gets the size in `estimate`, and at least `min_bytes`."""
+    """The window space of one request. The space for the response is the larger of `estimate` and `min_bytes`."""
 
     flow_key: Hashable  # Requests with the same key form a flow.
     request_bytes: int
@@ -91,9 +93,9 @@ class Window:
         return self.limit_bytes - self.used_bytes if has_turn else 0
 
     def allowance(self, watch_count: int) -> int:
-        """Return the largest response that a new watch may get without a reservation, if `watch_count` are waiting.
+        """Return the size of the largest response that a new watch may get without a reservation.
 
-        The allowances of 10,000 watches add up to about one window.
+        `watch_count` is the number of waiting watches. The allowances of 10,000 watches add up to about one window.
         """
         return max(self.limit_bytes // 16 // watch_count, _MIN_ALLOWANCE_BYTES)
 

@@ -42,7 +42,10 @@ def start_thread(name: str, run: Callable[[], object]) -> threading.Thread:
 
 
 class AdoptedThread:
-    """Gives a thread that another library starts the guarantees of make_thread(). Create it before that thread."""
+    """Extends the guarantees of make_thread() to a thread that another library starts.
+
+    Create this object before that thread starts.
+    """
 
     def __init__(self, name: str) -> None:
         self._name = name
@@ -81,8 +84,9 @@ def _suspend_inherited() -> None:
 def _suspend(inherited: Any) -> None:
     """Interrupt a greenlet's wait, and suspend it permanently as soon as the exception leaves the scheduler's code.
 
-    The scheduler then stops watching the greenlet's sockets and timers, but no `finally` block in the library or in a
-    leader's work gets to close or unlock anything. Only a trace function can run between an exception and its handlers.
+    The scheduler, gevent or eventlet, then stops watching the greenlet's sockets and timers. But no `finally` block in
+    the library or in a leader's work runs, so nothing is closed or unlocked. This uses a trace function, because
+    nothing else can run between an exception and its handlers.
     """
     import greenlet
 

@@ -298,7 +298,7 @@ class _Cuttable:
 
 
 def changed_settings(defaults: Settings, given: Settings | Mapping[str, float | timedelta] | None) -> Settings:
-    """Return the defaults, overridden by a mapping. A Settings object replaces them all.
+    """Return `defaults` with the values in `given` applied. If `given` is a Settings object, return it unchanged.
 
     Raises AddressError if a name or value is invalid.
     """

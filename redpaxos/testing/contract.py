@@ -27,8 +27,8 @@ class TransportContract:
                 return lambda: MyTransport("localhost")
 
     The tests use the transport as nodes do, through the wrapper that redpaxos adds to its three methods. They use only
-    channel names that a cluster would: made of letters, digits and `. _ - : / { }`, and with a `*` only after a final
-    colon.
+    channel names that a cluster would use. Such names consist of letters, digits and `. _ - : / { }`, and have a `*`
+    only after a final colon.
     """
 
     @pytest.fixture

@@ -1,9 +1,9 @@
 """Decode a cluster's frames into events. The decoder has no thread and no clock.
 
 Since release 4, a node exchanges messages with its own acceptor directly, bypassing the transport. The decoder infers
-the acceptor's responses from the node's next step: a promise when the node leads with the ballot, and a vote when it
-announces that the value is chosen. Once that acceptor has promised a higher ballot, only the votes that it reports with
-the promise are inferred.
+the acceptor's responses from the node's next step. It infers a promise when the node leads with the ballot, and a vote
+when the node announces that the value is chosen. Once that acceptor has promised a higher ballot, the decoder infers
+only the votes that the acceptor reports with that promise.
 """
 
 from collections.abc import Iterator
@@ -89,7 +89,10 @@ class EventDecoder:
         return events
 
     def _record_unread(self, channel: str, request: AskOriginal) -> None:
-        """Record what the channel reveals about a repeat whose original was sent before the listener started."""
+        """Record what the channel name reveals about a repeat that cannot be decoded.
+
+        A *repeat* refers to an earlier frame, its *original*. This one's original was sent before the listener started.
+        """
         source = Channels.sender(channel)
         target = _target(channel, source)
         self.missing = (source, request)
@@ -102,7 +105,7 @@ class EventDecoder:
             self._record_node(source, ACCEPTORS)
 
     def _record_node(self, node: str, audience: str) -> None:
-        """Count a node as part of this audience and of everyone, unless too many nodes are known."""
+        """Add a node to this audience and to EVERYONE, unless too many nodes are known."""
         if len(self.audiences[EVERYONE]) < _NODE_COUNT:
             self.audiences[audience].add(node)
             self.audiences[EVERYONE].add(node)
@@ -135,7 +138,10 @@ class EventDecoder:
         return printable(shortened(describe_value(value, self._operation), _VALUE_CHARACTERS))
 
     def _infer(self, event: ProtocolEvent, envelope: Envelope, target: str) -> Iterator[ProtocolEvent]:
-        """Yield the local acceptor's responses that this event implies, and remember those that it requests."""
+        """Yield the responses that this event implies from the sender's own acceptor.
+
+        If the event is a request to that acceptor, remember the expected response, so that a later event can imply it.
+        """
         match event.kind:
             case "promise" | "accepted" | "refused":
                 yield from self._record_response(event)
@@ -155,7 +161,10 @@ class EventDecoder:
                 yield from self._take_unpublished(event, event.slot)
 
     def _record_response(self, event: ProtocolEvent) -> Iterator[ProtocolEvent]:
-        """Record an acceptor's published response, and yield the unpublished votes for its own node that it reports."""
+        """Record an acceptor's published response, and yield the unpublished votes that the response reveals.
+
+        These are the acceptor's votes for the proposals of its own node.
+        """
         node = event.source
         group = event.group
         known = self._promised.get((group, node), ZERO)

@@ -79,7 +79,7 @@ class ProtocolEvent(Struct, frozen=True):
         return printable(shortened(f"{self.kind} {self._details(names_group=names_group)}", _LABEL_CHARACTERS))
 
     def concerns_slot(self, slot: int) -> bool:
-        """Return whether the event concerns this slot of the log. A refusal names no slot, so it may concern any."""
+        """Return whether the event concerns this slot of the log. A refusal names no slot, so it matches every slot."""
         if self.group != LOG:
             return False
         if self.slot is None:
@@ -103,7 +103,10 @@ class ProtocolEvent(Struct, frozen=True):
         return " ".join(filter(None, words))
 
     def _place(self, *, names_group: bool) -> str:
-        """Return the slots of the log that the event is about; for another group its name, if `names_group` is set."""
+        """Describe the log slots that the event is about.
+
+        For a group other than the log, return the group's name if `names_group` is true, and otherwise "".
+        """
         if self.group != LOG:
             if not names_group:
                 return ""

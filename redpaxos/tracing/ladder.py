@@ -311,7 +311,7 @@ def _command(command: Command | Append) -> str:
 
 
 def _values(values: Sequence[bytes]) -> str:
-    """Return the first values as text, and the number of the others."""
+    """Format the first few values as text, followed by a count of the remaining values."""
     shown = ", ".join(value.decode(errors="backslashreplace") or "''" for value in values[:_SHOWN_VALUE_COUNT])
     more_count = len(values) - _SHOWN_VALUE_COUNT
     return f"{shown} and {more_count} more" if more_count > 0 else shown

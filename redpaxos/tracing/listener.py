@@ -1,8 +1,9 @@
 """Receive a cluster's frames from a transport. The listener changes nothing in the cluster.
 
-An idle cluster sends repeats of earlier heartbeats and heartbeat responses. A listener that needs those requests their
-originals. Any other listener only subscribes, and is invisible to the nodes. If an ACL forbids the request, heartbeats
-may appear only after half a minute, and their responses after a minute and a half.
+An idle cluster sends its heartbeats and heartbeat responses as *repeats*. A repeat is a short frame that refers to an
+earlier frame, its *original*. A listener that needs these messages asks the nodes for the originals. Any other listener
+only subscribes, and is invisible to the nodes. If an ACL forbids the request, heartbeats can take half a minute to
+appear, and their responses a minute and a half.
 
 The transport's thread only queues frames, and the reader's thread decodes them. A slow reader therefore loses frames
 here, where they are counted, and never fills the server's buffers.

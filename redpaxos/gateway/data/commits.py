@@ -63,7 +63,7 @@ class Commits:
         return await self._run(caller.detached(), units, only_releases=True)
 
     async def watch(self, caller: Caller, names: list[bytes], watched: dict[str, WatchedKey]) -> dict[str, WatchedKey]:
-        """Return the watched keys, after adding those with these names."""
+        """Return `watched`, extended by the keys with these names at their current revisions."""
         keys = counted_keys([*map(caller.store_key, names), *watched])
         new_keys = tuple(key for key in keys if key not in watched)
         results = await self._store.read(caller, new_keys) if new_keys else []
@@ -128,20 +128,27 @@ class Commits:
     async def _is_overtaken(
         self, caller: Caller, guesses: dict[str, KeyGuess], key_lock: KeyLock, *, is_again: bool
     ) -> bool:
-        """Wait for the key locks, and return whether earlier commands changed a key, which would fail the write."""
+        """Wait for the key locks, and return whether to recompute because earlier commands have changed a key.
+
+        A write based on the old guesses would fail.
+        """
         if not key_lock.take(tuple(guesses)):
             await key_lock.wait(caller.deadline, partial(self._gives_way, guesses, is_again=is_again))
         return not key_lock.is_taken or self._guesses.has_changed(guesses)
 
     def _gives_way(self, guesses: dict[str, KeyGuess], *, is_again: bool) -> bool:
-        """Return whether to leave the queue and recompute: the loser of a race usually has nothing left to write.
+        """Return whether a waiting command should leave the key queues and recompute, because its keys have changed.
 
-        A command that loses again keeps its place, so that it does not starve, unless it raced to create a key.
+        The loser of a race usually has nothing left to write. A command that loses a second time keeps its place so
+        that it does not starve, unless it raced to create a key.
         """
         return self._guesses.has_changed(guesses) and (not is_again or list(guesses.values()) == [ABSENT])
 
     async def _commit(self, caller: Caller, guesses: dict[str, KeyGuess], drafts: list[Draft]) -> dict[str, KeyGuess]:
-        """Commit the drafts and return an empty dict if the guesses are right. Otherwise return the actual keys."""
+        """Commit the drafts if the guesses are right, and return an empty dict.
+
+        If a guess is wrong, commit nothing and return the actual state of the keys.
+        """
         conditions = tuple(Condition(key, Subject.REVISION, "=", guess.revision) for key, guess in guesses.items())
         operations = tuple(operation for draft in drafts for operation in draft.operations)
         transaction = Transaction(conditions, operations, otherwise=tuple(map(GetTtl, guesses)))
@@ -157,7 +164,11 @@ class Commits:
         return {}
 
     async def _read(self, caller: Caller, keys: tuple[str, ...]) -> dict[str, KeyGuess]:
-        """Read the keys. Clients that poll one lock share a read, provided that it began after their commands did."""
+        """Read the keys.
+
+        Commands that read the same keys share one read, as when clients poll a lock. A command joins a read only if the
+        read began after the command did.
+        """
         shared = self._reads.get(keys)
         if shared is None or shared.began_at <= caller.began_at or shared.deadline > caller.deadline:
             # The read continues for the other callers if this connection closes.

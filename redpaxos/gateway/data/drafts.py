@@ -1,7 +1,7 @@
 """Compute the replies and writes of a group of commands, assuming that the guesses of their keys are right.
 
-Each command is computed separately, on the keys as the preceding commands leave them, so a rejected command does not
-affect the others. Independent commands are sent to the embedded Redis in one batch.
+Each command is computed separately, starting from the state that the preceding commands leave, so a rejected command
+does not affect the others. Independent commands are sent to the embedded Redis in one batch.
 """
 
 import asyncio
@@ -174,14 +174,21 @@ class Drafting:
         return Draft(computed.replies, [(keys[each.name], each) for each in writes], operations, computed.messages)
 
     def _fence(self, key: KeyGuess, owner: bytes) -> Draft | None:
-        """Reply with the key's revision if the owner is its value, or one of its fields or members."""
+        """Compute the reply to FENCE.
+
+        The reply is the key's revision if `owner` is the key's value, or one of its fields or members. Otherwise it is
+        nil.
+        """
         if key.revision == _UNCOMMITTED:
             return None
         is_owner = key.revision and owner in from_value(key.value).names()
         return Draft([resp.integer(key.revision) if is_owner else resp.nil(self._caller.protocol)])
 
     def _is_release(self, unit: AtomicUnit, writes: list[KeyWrite]) -> bool:
-        """Return whether a unit removes a key or element, using only commands with which libraries release locks."""
+        """Return whether a unit looks like a library's lock release.
+
+        Such a unit removes a key or an element, and uses only the commands that libraries use to release locks.
+        """
         if any(instruction.words[0] not in _RELEASING for instruction in unit.instructions):
             return False
         return any(_removes(write, self._view[unit.store_keys[write.name]]) for write in writes)

@@ -28,7 +28,10 @@ class KeyGuess(NamedTuple):
 
     @property
     def has_stale_expiry(self) -> bool:
-        """Whether the expiry may be inaccurate: the log's clock pauses without a leader, and a reply may be late."""
+        """Whether the cached expiry is too old to trust.
+
+        It can drift, because the log's clock pauses while there is no leader, and because a reply can be late.
+        """
         return self.ends_at < math.inf and time.monotonic() - self.timed_at > _EARLY_SECONDS
 
     def agrees_with(self, actual: "KeyGuess") -> bool:
@@ -41,7 +44,7 @@ ABSENT = KeyGuess(0)
 
 
 def guess_from(found: TimeLeft, *, asked_at: float) -> KeyGuess:
-    """Convert the store's result to a guess. Raises RefusalError if the store omitted the key for its size."""
+    """Convert the store's result to a guess. Raises RefusalError if the store omitted the key as too large."""
     if found.more:
         raise RefusalError(f"the keys of one command may hold at most {limits.READ_BYTES} bytes in total")
     if not found.items or found.ttl is None:
@@ -52,7 +55,7 @@ def guess_from(found: TimeLeft, *, asked_at: float) -> KeyGuess:
 
 
 class Guesses:
-    """An LRU cache of keys. Any other key is assumed to be absent."""
+    """An LRU cache of key states. A key that is not in the cache is assumed to be absent."""
 
     def __init__(self) -> None:
         self._by_key: OrderedDict[str, KeyGuess] = OrderedDict()  # The most recently updated key is last.
@@ -72,7 +75,8 @@ class Guesses:
     def learn(self, key: str, actual: KeyGuess) -> KeyGuess:
         """Cache a key that was just read, and return it.
 
-        The store starts a TTL shortly after the write. A correct guess keeps its expiry, so that PTTL never increases.
+        The store starts a TTL shortly after the write, so the actual expiry is slightly later than the cached one. If
+        the guess was correct, the earlier expiry is kept, so that PTTL never increases.
         """
         known = self._by_key.get(key, ABSENT)
         if known.date and known.revision == actual.revision:

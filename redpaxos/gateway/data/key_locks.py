@@ -1,7 +1,8 @@
 """Per-key FIFO locks that let one transaction at a time write a key.
 
-This is only an optimization: of the commands that write based on the same guess, all but one would fail. Commands that
-change nothing do not queue, and the losers of a race leave the queue together, so neither delays a lock's holder.
+This is only an optimization. Without it, several commands could write based on the same guess, and all but one would
+fail. Commands that change nothing do not queue, and the losers of a race leave the queue together. Clients that poll
+for a lock therefore do not delay its holder.
 """
 
 import asyncio
@@ -32,7 +33,10 @@ class KeyLock:
         return is_first
 
     async def wait(self, deadline: float, gives_way: Callable[[], bool]) -> None:
-        """Wait until first in every queue, or until the deadline. Once first, leave if `gives_way()` is true."""
+        """Wait until this lock is first in every queue, or until the deadline.
+
+        When the lock becomes first, it leaves the queues if `gives_way()` returns true.
+        """
         woken = asyncio.get_running_loop().create_future()
         self._waiting = (woken, gives_way)
         await asyncio.wait([woken], timeout=deadline - time.monotonic())
@@ -46,7 +50,10 @@ class KeyLock:
                 freed += next(iter(queue)).wake()
 
     def wake(self) -> Sequence[str]:
-        """Wake the waiter if it is first in every queue. Return the keys that it released by giving way."""
+        """Wake the waiter if it is first in every queue.
+
+        If it then leaves the queues, return the keys that it released.
+        """
         if self._waiting is None or not self._is_first():
             return ()
         woken, gives_way = self._waiting

@@ -1,9 +1,9 @@
 """SCAN, KEYS, FLUSHDB and FLUSHALL. A user sees only the keys with its own prefixes.
 
-SCAN returns the keys in order, in pages that fit one DEL, regardless of COUNT. Clients expect a numeric cursor, and may
-send it to any gateway. The store therefore keeps the last name of the page, and the cursor is the revision of that
-write.
-At the quota the name is written and removed in one transaction, and is read from the store's history.
+SCAN returns the keys in order. Regardless of COUNT, each page is small enough for one DEL. Clients expect a numeric
+cursor, and can send it to any gateway. The gateway therefore writes the page's last key name to the store, and uses the
+revision of that write as the cursor. If the quota is used up, one transaction writes and removes the name, and the next
+SCAN reads it from the store's history.
 """
 
 from typing import NamedTuple

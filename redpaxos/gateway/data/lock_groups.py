@@ -1,7 +1,7 @@
 """Run consecutive LOCK, RENEW and UNLOCK commands of one connection in one transaction.
 
-One read fetches the first claim on each lock, and the transaction requires these to be unchanged. A group ends before
-any command that needs more information; locks.py executes that command by itself.
+One read fetches the first claim on each lock, and the transaction requires those claims to be unchanged. A group ends
+before any command that needs more information; locks.py executes that command separately.
 """
 
 import asyncio
@@ -61,7 +61,10 @@ class LockGroups:
         self._locks = locks
 
     async def run(self, caller: Caller, requests: Iterable[list[bytes]]) -> list[RedpaxosError | bytes]:
-        """Return the results of a prefix of the requests; empty if the first must run alone. LOCK never waits here."""
+        """Execute a prefix of the requests, and return their results.
+
+        Returns an empty list if the first request must run alone. A LOCK in a group never waits.
+        """
         commands = self._parsed(caller, requests)
         if all(command.verb == b"UNLOCK" for command in commands):
             caller = caller.detached()
@@ -114,7 +117,10 @@ class LockGroups:
         return await self._results(caller, plans, branch) if branch.succeeded else None
 
     async def _results(self, caller: Caller, plans: list[_LockPlan], branch: Branch) -> list[RedpaxosError | bytes]:
-        """Return the results of committed plans, after removing the claims that have lost a race for a free lock."""
+        """Return the results of the committed plans.
+
+        If a LOCK lost the race for a free lock, remove its claim first.
+        """
         results: list[RedpaxosError | bytes] = []
         removals = []
         queues = (result for result in branch.results if isinstance(result, Found))
@@ -140,7 +146,7 @@ class LockGroups:
 
 
 def _plans(commands: list[_LockCommand], queues: list[Found], *, may_wait: bool) -> list[_LockPlan]:
-    """Plan the longest prefix of the commands that the first claim on each lock determines."""
+    """Plan the longest prefix of the commands that can be decided from the first claim on each lock."""
     plans = []
     written: set[str] = set()
     for command, queue in zip(commands, queues, strict=True):
@@ -160,7 +166,10 @@ def _plans(commands: list[_LockCommand], queues: list[Found], *, may_wait: bool)
 
 
 def _operations(command: _LockCommand, holder: Item | None) -> tuple[Operation, ...] | None:
-    """Return a command's operations, or None for the holder's repeated LOCK, which needs the claim's TTL."""
+    """Return a command's operations.
+
+    Returns None if the holder repeats LOCK, because that command needs the claim's TTL and must run alone.
+    """
     if holder is None and command.verb == b"LOCK":
         return Expiring(Append(command.prefix, command.owner), command.seconds), Range(command.prefix, limit=1)
     if holder is None or holder.value != command.owner or holder.session:

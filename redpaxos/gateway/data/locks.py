@@ -1,11 +1,11 @@
 """LOCK, RENEW and UNLOCK: the same fair lock as Python's cluster.lock().
 
 As with the drop-in lock, a claim's value is its owner, and the holder's claim has a TTL. The claim therefore outlives
-its gateway, and the owner can continue at any other. A waiting claim has a short TTL, which its gateway renews.
+its gateway, and the owner can continue at any other gateway. A waiting claim has a short TTL, which its gateway renews.
 
-An owner that resends LOCK takes over its claim, while its earlier command may still be running at another gateway, or
-be executed late. Each command therefore writes or deletes a claim only at the revision that it read, and LOCK never
-shortens a TTL that another command set.
+An owner that resends LOCK takes over its existing claim. The earlier command might still be running at another gateway,
+or might be executed late. Each command therefore writes or deletes a claim only at the revision that it read, and LOCK
+never shortens a TTL that another command set.
 
 A waiter reads only its own claim and the one before it, so its cost does not depend on the length of the queue.
 """
@@ -91,7 +91,7 @@ class FairLocks:
         return removal
 
     async def _if_held(self, caller: Caller, words: list[bytes], change: Callable[[Item], Operation]) -> bytes:
-        """Apply `change` to the first claim and reply 1 if it is the owner's; otherwise reply 0."""
+        """If the first claim belongs to the owner, apply `change` to it and reply 1. Otherwise reply 0."""
         first = Range(self.checked_prefix(caller, words), limit=1)
         while claim := _claim_of(words[2], await self._store.page(caller, first)):
             branch = await self._store.transact(caller, _unless_changed(claim, change(claim)))
@@ -153,7 +153,11 @@ class _Waiter:
                 self.caller = self.caller.with_new_deadline()
 
     async def _find_place(self, wait_until: float) -> _Place:
-        """Find the owner's first claim. After `wait_until`, the queue is not searched beyond its holder."""
+        """Find the owner's first claim.
+
+        Once `wait_until` has passed, this checks only the command's known claim and the holder's claim, and does not
+        search the rest of the queue.
+        """
         place = await self._place_of(self._key) if self._key else None
         if place is not None:
             return place
@@ -170,7 +174,7 @@ class _Waiter:
         return _Place(None, head.items[0], head.revision)
 
     async def _place_of(self, key: str) -> _Place | None:
-        """Read a claim and the one before it. Return None unless it exists, and is the owner's."""
+        """Read a claim and its predecessor. Return None if the claim is gone or belongs to another owner."""
         found = await self._store.page(self.caller, Range(self._prefix, end=key + "\0", limit=2, descending=True))
         claim = _claim_of(self._owner, found)
         if claim is None or claim.key != key:
@@ -192,14 +196,21 @@ class _Waiter:
         return token
 
     async def _seconds_given(self, claim: Item) -> float:
-        """Return the remainder of a TTL that another command set on the claim. The owner may rely on it."""
+        """Return the time left of a TTL that another command set on the claim.
+
+        The owner might be relying on that TTL.
+        """
         if self.written is not None and self.written.revision == claim.revision:
             return 0.0
         (found,) = await self._store.read(self.caller, [claim.key])
         return min(found.ttl or 0.0, limits.TIME_SECONDS)
 
     async def _wait_in_queue(self, claim: Item | None, ahead: Item, revision: int, wait_until: float) -> None:
-        """Take one step as a waiter: append a claim, or renew it if due and wait for its predecessor's removal."""
+        """Take one step as a waiter.
+
+        Without a claim, append one. Otherwise renew the claim if that is due, and wait until its predecessor is
+        removed.
+        """
         if claim is None:
             await self._append(_WAITING_SECONDS)
             self._renew_at = time.monotonic() + _RENEWAL_SECONDS

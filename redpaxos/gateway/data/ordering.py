@@ -1,7 +1,8 @@
 """Prevent a write whose outcome is unknown from being executed after a later write.
 
-Each write carries the number of the session's first unanswered operation, and the cluster executes no operation below
-it. A later write therefore rules out an abandoned one, provided that all writes before that one have completed too.
+Each write carries the number of the session's first unanswered operation, and the cluster executes no operation with a
+lower number. A later write therefore rules out an abandoned write, provided that all writes sent before the abandoned
+write have completed too.
 """
 
 import asyncio
@@ -15,7 +16,10 @@ from redpaxos.paxos.machines.kv.messages import KeyValueCommand, KeyValueResult
 
 
 class OrderedStore(LoopStore):
-    """A store whose writes wait, after an unknown outcome, for the writes that were sent before that one."""
+    """A store that keeps writes in order after an unknown outcome.
+
+    When a write's outcome is unknown, new writes wait for all writes that were sent before it.
+    """
 
     def __init__(self, client: Client) -> None:
         super().__init__(client)
@@ -23,7 +27,10 @@ class OrderedStore(LoopStore):
         self._awaited: set[asyncio.Future[None]] = set()
 
     async def execute(self, caller: Caller, command: KeyValueCommand) -> KeyValueResult:
-        """Execute a command and return its result. Any other outcome raises its error."""
+        """Execute a command and return its result.
+
+        Raises an error if it is rejected, not done, or has an unknown outcome.
+        """
         while self._awaited:
             await asyncio.wait([next(iter(self._awaited))], timeout=caller.seconds_left())
         end: asyncio.Future[None] = self._loop.create_future()

@@ -23,7 +23,10 @@ class Owners:
         self._by_prefix: dict[str, _Index] = {}
 
     async def keys_of(self, caller: Caller, prefix: str, owner: bytes, revision: int) -> list[str]:
-        """Return the keys of the owner's claims up to at least this revision, in order. Some may have been removed."""
+        """Return the keys of the owner's claims, in order.
+
+        The list is complete up to this revision. It can include claims that have since been removed.
+        """
         if prefix not in self._by_prefix:
             self._by_prefix[prefix] = _Index(self._store, prefix)
             asyncio.get_running_loop().call_later(_LIFETIME_SECONDS, self._by_prefix.pop, prefix)

@@ -52,7 +52,10 @@ class LoopStore:
             await self._run(self._engine.leaders.require_release, KEEP_RELEASE, "the gateway", caller.seconds_left())
 
     async def execute(self, caller: Caller, command: KeyValueCommand) -> KeyValueResult:
-        """Execute a command and return its result. Any other outcome raises its error."""
+        """Execute a command and return its result.
+
+        Raises an error if it is rejected, not done, or has an unknown outcome.
+        """
         await self.require_release(caller)
         seconds = caller.seconds_left(least=_WRITE_SECONDS)
         pending = PendingOperation(KEY_VALUE, encode_query(command), decode_answer, timeout=seconds)
@@ -87,7 +90,10 @@ class LoopStore:
         return expect(await self._ask(caller, question), Found)
 
     async def may_have_changed(self, caller: Caller, key: str, revision: int) -> bool:
-        """Return whether a key has changed after this revision; also True if that history has been compacted."""
+        """Return whether a key has changed after this revision.
+
+        Also returns True if that history has been compacted.
+        """
         position = Changes(key, revision + 1)
         while True:
             page = expect(await self._ask(caller, position), Changed)
@@ -98,7 +104,7 @@ class LoopStore:
             position = Changes(key, page.next_revision, page.next_skip)  # These changes were to longer keys.
 
     async def value_written_at(self, caller: Caller, prefix: str, revision: int) -> bytes | None:
-        """Return the first value that this revision wrote under a prefix; None if the store's history has none."""
+        """Return the first value that this revision wrote under a prefix, or None if the store's history has none."""
         page = expect(await self._ask(caller, Changes(prefix, revision, limit=1)), Changed)
         return next((change.value for change in page.changes if change.revision == revision), None)
 

@@ -91,7 +91,8 @@ class EmbeddedRedis:
         """Queue a computation for flush(), and return a future of its result.
 
         If the server fails, a grouped computation fails with a plain RejectedError, and its connection retries one
-        command at a time. Otherwise a pipeline of endless scripts would run ahead of all other connections.
+        command at a time. Otherwise one connection could pipeline scripts that never finish, and all of them would run
+        before the commands of other connections.
         """
         job = _Job(computation, self._loop.create_future(), deadline, is_grouped)
         self._waiting.append(job)
@@ -104,7 +105,7 @@ class EmbeddedRedis:
             self._watchdog = self._loop.call_later(_WATCHDOG_SECONDS, self._check_timeouts, time.monotonic())
 
     def _check_timeouts(self, previous_check_at: float) -> None:
-        """Restart a server that takes too long, and fail the computations that are due before the next check."""
+        """Restart a server that takes too long, and fail each computation whose deadline is before the next check."""
         now = time.monotonic()
         # Use the previous check's time: the loop has read its sockets since, so a gateway pause aborts no script.
         if self._batch and previous_check_at - self._sent_at > limits.SCRIPT_SECONDS:

@@ -135,7 +135,7 @@ class Computation:
         self._sent_at = 0.0  # Wall-clock time, on which the embedded Redis bases its TTLs.
 
     def request(self) -> list[bytes]:
-        """Return the commands to send now. result() takes the output of each."""
+        """Return the commands to send now. Pass their outputs to result()."""
         now = time.monotonic()
         self._sent_at = time.time()
         self._milliseconds = {
@@ -171,7 +171,10 @@ class Computation:
         return Computed([single_reply(outputs[place]) for place in places], writes, messages)
 
     def _add(self, instruction: Instruction) -> None:
-        """Add an instruction's commands. Only a script can use undeclared keys, so it gets an ACL."""
+        """Add the commands for one instruction.
+
+        A script also gets an ACL, because only scripts can use undeclared keys.
+        """
         words = instruction.words
         after = []
         if words[0] in SCRIPT_COMMANDS:
@@ -186,7 +189,10 @@ class Computation:
         self._commands += [resp.word_list(_as_whole_scan(words) if words[0] in _SCANS else words), *after]
 
     def _expiry_command(self, name: bytes) -> bytes:
-        """Return the command that sets a loaded key's expiry: as an absolute time if a command may depend on that."""
+        """Return the command that sets a loaded key's expiry.
+
+        It uses an absolute time if a command might depend on that.
+        """
         left = self._milliseconds[name]
         until_date = self._dates.get(name, 0) - math.ceil(self._sent_at * 1000)
         if until_date > self._grace_milliseconds and abs(until_date - left) <= _DATE_TOLERANCE_MILLISECONDS:
@@ -243,7 +249,10 @@ def _rule_for(key: bytes) -> bytes:
 
 
 def _as_whole_scan(words: list[bytes]) -> list[bytes]:
-    """Make a scan finish in one call. Skip this if the last option lacks its argument, as it would consume ours."""
+    """Append a large COUNT to a scan, so that it finishes in one call.
+
+    The scan is unchanged if its last option lacks an argument, because that option would consume the appended COUNT.
+    """
     # The options follow the command, its key and its cursor.
     options = iter(words[3:])
     for option in options:
@@ -271,7 +280,7 @@ def _uses_dates(words: list[bytes]) -> bool:
 
 
 def _has_only_caught_probes(reply: bytes, denials: bytes) -> bool:
-    """Return whether a script ran to completion, and only its probes were denied."""
+    """Return whether a script ran to completion, and its only denied commands were probes (SELECT and INFO)."""
     probe_count = len(_DENIED_PROBE.findall(denials))
     return not reply.startswith(b"-") and probe_count == denials.count(b"\r\nreason\r\n")
 

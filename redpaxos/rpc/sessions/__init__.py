@@ -1,8 +1,8 @@
 """Execute operations exactly once, and report the outcome of each.
 
-A client opens a session on the leader, numbers its operations, and keeps each operation until it finishes. If there
-is no response, the client resends the operation to the current leader. The cluster stores a session's results by
-number, and so executes a duplicate operation only once. Ongaro, "Consensus: Bridging Theory and Practice", 6.3.
+A client opens a session on the leader, numbers its operations, and keeps each operation until it finishes. If there is
+no response, the client resends the operation to the current leader. The cluster stores a session's results by number,
+and so executes a duplicate operation only once. See Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
 
 table       the sessions of one client, one for each time to live
 session     opens a session, sends its operations, and decides between done, not done and unknown

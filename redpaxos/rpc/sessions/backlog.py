@@ -46,7 +46,10 @@ class SessionBacklog:
     """The unfinished operations of one session."""
 
     def __init__(self, settings: CallSettings, window: Window, flow: RequestFlow) -> None:
-        """`flow` is the session, which takes turns with other flows for window space."""
+        """Create an empty backlog.
+
+        `flow` is the session, which takes turns with other request queues for window space.
+        """
         self.waiting: OrderedDict[PendingOperation, None] = OrderedDict()  # The oldest comes first.
         self.unanswered: dict[int, PendingOperation] = {}  # By number, and in that order.
         self.keep_alives: dict[PendingOperation, None] = {}  # The waiting operations that are keep-alives.
@@ -89,7 +92,10 @@ class SessionBacklog:
         return (*self.unanswered.values(), *self.waiting)
 
     def admit_keep_alives(self, now: float) -> list[PendingOperation]:
-        """Number the keep-alives ahead of the operations that wait for window space, and return them for sending."""
+        """Number the keep-alives, and return them for sending.
+
+        They overtake the operations that wait for window space.
+        """
         return self.admit(self.keep_alives, now)
 
     def admit(self, candidates: Iterable[PendingOperation], now: float) -> list[PendingOperation]:
@@ -139,7 +145,10 @@ class SessionBacklog:
         return admitted
 
     def _first_estimate(self, machine: str) -> SizeEstimate:
-        """Start the estimate for a user's machine at 0. Otherwise a few slow calls would fill the window."""
+        """Return the response size estimate for a user's machine.
+
+        The estimate starts at 0, because otherwise a few slow calls would fill the window.
+        """
         return self._estimates.setdefault(machine, SizeEstimate(0))
 
     def remove(self, pending: PendingOperation) -> None:
@@ -155,7 +164,7 @@ class SessionBacklog:
             window.offer_soon()
 
     def defer(self, pending: PendingOperation) -> None:
-        """Requeue an operation that the cluster has temporarily rejected, and that no attempt will execute."""
+        """Requeue an operation that the cluster has temporarily rejected. None of its attempts will be executed."""
         self._deferred_number = max(self._deferred_number, pending.number)
         self._wait_again(pending)
 

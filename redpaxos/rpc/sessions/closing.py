@@ -1,7 +1,8 @@
 """Confirm that the sessions of a closed client have ended, which releases its locks and ephemeral keys.
 
-CloseSession has no response. It is therefore sent with a keep-alive, to which a leader of any release responds with
-EXPIRED once the close is committed. This module uses timers, because the loop of a closed client runs no tasks.
+CloseSession has no response. The client therefore sends a keep-alive with it. Once the close is committed, a leader of
+any release responds to that keep-alive with EXPIRED. This module uses timers, because the loop of a closed client runs
+no tasks.
 """
 
 import logging

@@ -99,9 +99,10 @@ class ClientSession:
         return not self.number or self._leader is not None
 
     def renewed_at(self, session: int) -> float:
-        """Return a time from which this session lasts at least its `ttl`, or minus infinity if it has ended.
+        """Return a lower bound on when this session was last renewed, or minus infinity if it has ended.
 
-        Any thread may call this. The time is read before the number, so that it never belongs to a later session.
+        The session lasts at least its `ttl` from that time. Any thread may call this. The time is read before the
+        session number, so the time never belongs to a later session.
         """
         renewed_at = self._keep_alive.renewed_at
         return renewed_at if session == self.number else -inf
@@ -267,7 +268,10 @@ class ClientSession:
             self._resending.start()
 
     def _renew_or_expire(self) -> None:
-        """Send a keep-alive if the session has ephemerals and nothing else renews it. Let an idle session expire."""
+        """Send a keep-alive if the session has ephemeral keys and no operation renews it.
+
+        Let an idle session expire.
+        """
         if self.is_idle and self._keep_alive.is_in_doubt():
             self.number = 0  # The cluster expires the session, and the next operation opens a new one.
         if not self.number:
