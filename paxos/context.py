@@ -73,7 +73,10 @@ class NodeContext(Struct, frozen=True):
 
     @property
     def foreign_nodes(self) -> dict[str, str]:
-        """Return the recently seen nodes of other clusters with this name, each with its cluster id if known."""
+        """Return the recently seen nodes of other clusters that share this cluster's name.
+
+        Each node is mapped to its cluster id, if that is known.
+        """
         silence_milliseconds = round(FOREIGN_CLUSTER_TIMEOUTS * 1000 * self.settings.election_timeout_seconds)
         return self.cluster_id.foreign_nodes(self.time.milliseconds - silence_milliseconds)
 

@@ -55,7 +55,7 @@ class StateDiffersError(InvariantViolation):
 
 
 class DamagedStateError(StateDiffersError):
-    """The state in this node's memory has changed without a command. The saved snapshot does not have the damage."""
+    """The state in this node's memory has changed without a command. The saved snapshot is not affected."""
 
     def __init__(self, found: str) -> None:
         super().__init__(

@@ -8,7 +8,7 @@ suspicions, reads or elections.
 A slot that is chosen on the fast path leaves the roles in the state that they would have reached themselves.
 tests/properties/test_fast_path.py checks this.
 
-Roles that only observe the log get the last slot later, from the role group's `missed` (role_group.py).
+Roles that only observe the log receive the last slot later. Until then, `RoleGroup.missed` keeps it (role_group.py).
 """
 
 from redpaxos.paxos.ballot import ZERO
@@ -126,7 +126,8 @@ class LeaderFastPath:
     def answer(self, executed: Effects) -> Send | None:
         """Return the response for the client, or None if the roles must handle the replica's effects.
 
-        They must if a timer, snapshot, watch or lease needs work, or unless the slot has exactly one plain result.
+        The roles are needed if a timer, snapshot, watch or lease needs work. They are also needed unless the slot has
+        exactly one result, and that result is DONE.
         """
         if executed.timers or executed.save or self._operations.leases.has_work(self._time.milliseconds):
             return None

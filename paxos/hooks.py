@@ -29,7 +29,7 @@ class Working:
 
 
 class Observing:
-    """A role that needs only the last of several slots while it is idle."""
+    """A role that can skip slots while it is idle, because it needs to know only the latest one."""
 
     @property
     @abstractmethod
@@ -39,7 +39,7 @@ class Observing:
     @property
     @abstractmethod
     def is_idle(self) -> bool:
-        """Whether the role waits for no slot and has nothing to flush. No STEADY message may change that."""
+        """Whether the role waits for no slot and has nothing to flush. A STEADY message must not change that."""
 
 
 class ObservingEntries(Observing):

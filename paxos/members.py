@@ -5,8 +5,8 @@ A node can also join as an additional member, and a member can be removed. The m
 which names the new node and its store. A node that learns of the change restarts with the new members.
 docs/internals/protocol.md#membership-changes shows why no chosen value is lost.
 
-A reused name gets a new member id, and shares nothing with its former ids: nodes record its stores separately, and its
-rounds are higher.
+A member that reuses a name gets a new member id, and shares nothing with earlier members of that name. Nodes record its
+stores separately, and it uses higher rounds.
 """
 
 from collections.abc import Iterable, Mapping
@@ -66,24 +66,25 @@ class Membership(Struct, frozen=True, gc=False):
         return dict(self.newcomers).get(name, "")
 
     def member_id_of(self, name: str) -> str:
-        """Return the member id: the name or, if it was reused, the name and its number of earlier uses, as in n3+1.
+        """Return the member id for this name.
 
-        No node can have a name of that form.
+        The id is normally the name itself. If the name was reused, the id also has the number of earlier uses, as in
+        n3+1. No node can have a name of that form.
         """
         return f"{name}+{self.former.count(name)}" if name in self.returned else name
 
     def used_round(self, name: str) -> int:
-        """Return a round above all that a former member of this name has used, or 0 if there was none.
+        """Return a round higher than any that a former member with this name has used, or 0 if there was none.
 
-        So no ballot is used twice.
+        The new member starts above this round, so no ballot is used twice.
         """
         return self.number * _ROUNDS_PER_MEMBERSHIP if name in self.former else 0
 
     def present_stores(self, node: str, recorded: Mapping[str, str]) -> dict[str, str]:
         """Return the stores that `node` has recorded, keyed by names such as n3/log.
 
-        Stores under another member's former ids are omitted, and those under its current id are keyed by its plain
-        name.
+        If another member has reused a name, only the stores under its current member id are included. They are keyed by
+        the plain name.
         """
         present = dict(recorded)
         # A node records its own stores under its plain name, regardless of its member id.
@@ -100,12 +101,13 @@ class Membership(Struct, frozen=True, gc=False):
     def follows(self, earlier: "Membership") -> bool:
         """Return whether this membership came after `earlier`.
 
-        Each earlier member must be a current or a former member. Otherwise `earlier` may belong to another cluster.
+        Each member of `earlier` must be a current or former member of this membership. Otherwise `earlier` might belong
+        to another cluster.
         """
         return self.number > earlier.number and {*earlier.members} <= {*self.members, *self.former}
 
     def succeeds(self, earlier: "Membership") -> bool:
-        """Return whether this membership differs from `earlier` by exactly one change, the most that a decree may."""
+        """Return whether this membership differs from `earlier` by exactly one change. A decree can make only one."""
         # Infer the change from the last newcomer and the first member that left. Applying it to `earlier` must give
         # this membership.
         name, store_id = self.newcomers[-1] if self.newcomers else ("", "")

@@ -37,9 +37,9 @@ class Quorum(Struct, frozen=True):
     def admit_count(self) -> int:
         """Return how many other members must have registered a store before it may vote.
 
-        Any two sets of this size share more members than may have lost their disks. So one of them remembers the
-        first store of a node, and a second store is never admitted. docs/internals/protocol.md#bootstrap-and-lost-disks
-        derives the number.
+        The overlap of any two sets of this size exceeds the number of disk losses that the cluster tolerates. So at
+        least one member in the overlap remembers the first store of a node, and a second store is never admitted.
+        docs/internals/protocol.md#bootstrap-and-lost-disks derives the number.
         """
         size = len(self.members)
         # This many members may be lost while the others still form a quorum.
@@ -78,7 +78,7 @@ def majority(members: Iterable[str], number: int = 0) -> Quorum:
 def flexible(members: Iterable[str], prepare_count: int, accept_count: int, number: int = 0) -> Quorum:
     """Return a quorum whose size differs by phase.
 
-    Raise ConfigurationError if quorums of the two phases need not intersect.
+    Raise ConfigurationError unless every phase 1 quorum intersects every phase 2 quorum.
     """
     names = frozenset(members)
     if not names:

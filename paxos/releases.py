@@ -4,8 +4,9 @@ The cluster version is the release recorded in the log. A cluster finalizes an u
 new code (replica/upgrade.py). Code compares that release with a gate, never with a number. storage/formats.py derives
 the format versions from the release.
 
-A gate in the first section decides how a stored log or store is read, so it is permanent. One in the second only
-protects older nodes and clients, and could be removed once a rolling upgrade from before it is no longer supported.
+A gate in the first section decides how a stored log or store is read, so it is permanent. A gate in the second section
+only protects older nodes and clients. It could be removed once rolling upgrades from earlier releases are no longer
+supported.
 """
 
 FIRST_RELEASE = 1

@@ -23,7 +23,10 @@ _BYTES_MARKERS = (b"\xc4", b"\xc5", b"\xc6")
 
 
 class Tombstone(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
-    """A trimmed entry with an id, and the other entries of its list."""
+    """What remains of a trimmed entry that has an id.
+
+    If the entry begins a list, the tombstone covers the whole list.
+    """
 
     # How many entries without an id lie between the previous tombstone and this one.
     skipped_count: Slot

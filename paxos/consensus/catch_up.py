@@ -125,7 +125,7 @@ class CatchingUpLearner(Learner):
         return chosen if self.next_slot >= self.known_end else chosen + self._wait_if_behind()
 
     def _decided(self, source: str, decision: Decided) -> Effects:
-        """Handle a decision. If slots up to it are still missing, remember its sender as a node to fetch from."""
+        """Handle a decision. If its slot or an earlier one is still missing, remember the sender as a node to ask."""
         if decision.slot == self.next_slot and self.is_up_to_date():
             # Nearly every decision is for the next slot, and needs no tally.
             self.next_slot += 1
@@ -228,7 +228,10 @@ class CatchingUpLearner(Learner):
         return chosen
 
     def _fits_known_value(self, vote: Vote) -> bool:
-        """Return whether no other value is known at the vote's ballot. A value that did not fit is refetched later."""
+        """Return whether this learner knows no other value at the vote's slot and ballot.
+
+        The learner may have had no room to store the vote's own value. It then fetches that value again later.
+        """
         return self._tallies[vote.slot].values.get(vote.ballot, vote.value) == vote.value
 
     def _handle_chosen_page(self, source: str, page: ChosenPage) -> Effects:
@@ -305,7 +308,8 @@ class CatchingUpLearner(Learner):
     def _ask_or_pause(self, source: str, source_end: int) -> Effects:
         """Request the next page, either immediately or after a pause that limits the load on the other nodes.
 
-        The learner pauses only while the cluster is deciding slots and the learner is more than twice as fast.
+        The learner pauses only if the cluster is deciding slots, and the learner advances more than twice as fast as
+        the cluster.
         """
         first_next_slot, first_source_end = self._fetched_from
         learned_count = self.next_slot - first_next_slot
@@ -318,8 +322,9 @@ class CatchingUpLearner(Learner):
 
 
 def _numbered_through(slot: int, page: ChosenPage) -> Horizon | None:
-    """Return the page's horizon, raised so that this slot is learned without state and with its numbering.
+    """Return the page's horizon, with its `end_slot` raised past `slot`.
 
-    The gap before the slot may have contained revisions.
+    The node then learns that slot without state, from a page that includes its numbering. The node cannot compute the
+    slot's revisions, because the gap before the slot may have contained entries.
     """
     return page.horizon and page.horizon.raised(Horizon(LOG, end_slot=slot + 1))

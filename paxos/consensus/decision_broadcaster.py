@@ -1,12 +1,13 @@
 """The decision broadcaster: sends decisions to the other learners.
 
-Acceptors send their votes only to the proposer, the distinguished learner of its ballot. It counts them and informs the
-other learners, which have not seen the values before. A lost message is harmless, since lagging learners catch up.
+Acceptors send their votes only to the proposer, the distinguished learner of its ballot. The proposer counts the votes
+and informs the other learners, which have not seen the values before. A lost message is harmless, since lagging
+learners catch up.
 
 The log's leader sends a decision immediately, but then delays the following ones and sends them as a batch, which is
 much cheaper for the receivers. The delay is short while clients read from other nodes (paxos/requests/queries.py). It
 is also short for entries, which clients can list on any node without naming a slot, and for a digest request. Otherwise
-it lasts until the next heartbeat.
+the delay lasts until the next heartbeat.
 
 Three kinds of decision are never delayed: many or large values, decrees, and slots that another node is waiting for.
 Lamport, "Paxos Made Simple", section 2.3; see docs/internals/protocol.md#log-replication.

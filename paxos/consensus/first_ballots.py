@@ -15,9 +15,9 @@ An owner with a stale store may still use the ballot twice. An acceptor that vot
 second. Each vote carries a digest of its value, so the owner never counts a vote for the wrong value, and stops. A
 quorum of promises counts only if no two of its votes contradict each other. A decree without such a quorum stays open.
 
-One member owns the ballots of all names. With a separate owner per name, each node would batch less, which costs 1.7
-times the CPU. While the owner is down or partitioned, each client waits half a second once and then uses the leader.
-With a shorter wait, two nodes could preempt each other's decrees.
+One member owns the ballots of all names. With a separate owner per name, each node would send smaller batches, and CPU
+use would be 1.7 times as high. While the owner is down or partitioned, each client waits half a second once and then
+uses the leader. With a shorter wait, two nodes could preempt each other's decrees.
 """
 
 from collections.abc import Collection
@@ -31,7 +31,7 @@ FIRST_ROUND = 0
 
 
 def first_ballot_owner(members: Collection[str]) -> str:
-    """Return the member that owns all first ballots, or "" without members. Nodes and clients agree on it."""
+    """Return the member that owns all first ballots, or "" if there are no members. Nodes and clients agree on it."""
     return min(members, default="")
 
 
@@ -59,6 +59,9 @@ class FirstBallots:
         self._is_known = self._may_skip_phase_1
 
     def of(self, group: str) -> Ballot | None:
-        """Return the ballot that this node may use without phase 1 if it has used no other in this group, or None."""
+        """Return the ballot that this node may use in this group without phase 1, or None.
+
+        The ballot is usable only if the node has not used any ballot in this group yet.
+        """
         may_use = self._is_owner and self._is_known
         return self._ballot if may_use and is_decree(group) else None

@@ -4,13 +4,14 @@ Paxos requires a proposer to use each ballot for only one value per slot, and an
 that runs on a stale store has forgotten both its ballots and its promises. paxos/rollback_detection/detector.py detects
 most stale stores. The checks here cover what the proposer can observe itself:
 
-- A ballot of this node that its store has no record of shows that this store is stale. The node stops.
+- If the proposer sees a ballot of this node that the store has not recorded, the store is stale. The node stops.
 - Votes for two values at another node's ballot show that the other store was stale. Only promises that agree count.
 - An acceptor whose store may be stale is suspected, and is asked again.
 
-Two values can have votes at one ballot if a leader is reverted together with its memory and reuses a slot, although
-only one is chosen. A node that copies both votes of a log slot during a membership change cannot tell which to keep,
-and stops. Truncation removes such votes. For a decree, the new member abstains permanently, and informs later members.
+A leader whose machine is reverted to a snapshot, including its memory, can reuse a slot. Two values then have votes at
+one ballot, although only one of them is chosen. A node that copies both votes of a log slot during a membership change
+cannot tell which to keep, and stops. Truncation removes such votes. For a decree, the new member abstains permanently,
+and informs later members.
 """
 
 from collections.abc import Iterable, Sequence
@@ -63,7 +64,7 @@ def reused_ballot_error(group: str, slot: int, ballot: Ballot) -> StaleStoreErro
 
 
 def other_value_error(group: str, chosen: Chosen, own_ballot: Ballot) -> Exception:
-    """Return the fatal error for a leader that learns a value it did not propose, chosen at or below its ballot."""
+    """Return the fatal error for a value that was chosen at or below the leader's ballot but is not its proposal."""
     found = f"{group}: slot {chosen.slot} chosen with another value than proposed at {own_ballot.shown}"
     if chosen.ballot == own_ballot:
         # Only this node proposes at its ballot, so its machine was reverted with its memory.
@@ -74,7 +75,8 @@ def other_value_error(group: str, chosen: Chosen, own_ballot: Ballot) -> Excepti
 def ignore_conflicting_minority(phase: Preparing) -> None:
     """At each ballot of a decree, trust the acceptors whose value has the most votes, and ignore the others.
 
-    An ignored promise is treated as lost. That is safe, because any quorum that agrees has seen every chosen value.
+    An ignored promise is treated as lost. That is safe, because any quorum of promises whose votes agree still reports
+    every chosen value.
     """
     trusted: set[str] = set()
     for voters_by_value in _voters_by_ballot(phase).values():

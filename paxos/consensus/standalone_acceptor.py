@@ -1,8 +1,9 @@
-"""Drop the votes of an acceptor that has no replica on its node, as far as the leader has truncated its own log.
+"""Truncate the votes of an acceptor that has no replica on its node, up to where the leader has truncated its log.
 
-The leader truncates a slot only when it and as many other nodes as may lose their disks have a synced snapshot of it
-(paxos/replica/truncation.py). Other nodes' reports do not count: two temporary learners may each have truncated based
-on the other's report. docs/internals/protocol.md#snapshots-and-truncation has the argument.
+The leader truncates a slot only when synced snapshots cover it: the leader's own, and one on another node for each disk
+loss that the cluster tolerates (paxos/replica/truncation.py). The acceptor ignores the reports of other nodes, because
+two temporary learners may each have truncated based on the other's report.
+docs/internals/protocol.md#snapshots-and-truncation has the argument.
 """
 
 from redpaxos.paxos.consensus.acceptor import Acceptor
@@ -23,7 +24,10 @@ class StandaloneAcceptor:
         self._acceptor = acceptor
 
     def handle(self, source: str, message: SnapshotSaved) -> Effects:
-        """Truncate as far as the promised ballot's owner has. Notify members that they need not wait for this node."""
+        """Truncate the votes up to the reported slot, if the report comes from the owner of the promised ballot.
+
+        If the sender is a member, reply that it need not wait for a snapshot from this node.
+        """
         # An older learner would ask only this node for the truncated slots.
         if self._releases.cluster < STANDALONE_TRUNCATION_RELEASE:
             return NOTHING

@@ -7,7 +7,7 @@ Periodically a proposal goes to all acceptors, and the first quorum to vote for 
 its members does not reply, the proposal goes to all acceptors after a short timeout, and so do the next 32.
 
 The other members still vote at least once in every heartbeat interval that has writes. Rollback detection relies on
-this: a copy of their store that is one interval old lacks a write.
+this, because it means that a copy of such a member's store lacks a write after one interval.
 """
 
 from itertools import repeat

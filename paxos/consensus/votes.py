@@ -43,7 +43,7 @@ class Votes:
         self.chosen_through = max(self.chosen_through, chosen_through)
 
     def has_cast_at_ballot_of(self, vote: Vote) -> bool:
-        """Return whether the latest vote in this vote's slot has the same ballot, so that no new one may be cast.
+        """Return whether the acceptor has already voted at this vote's slot and ballot, and so must not vote again.
 
         An inherited vote for the same value is the exception: the acceptor may still cast that vote itself, and only
         then do learners count it.
@@ -54,7 +54,10 @@ class Votes:
         return latest.ballot == vote.ballot
 
     def page_from(self, first_slot: int, limit_bytes: int) -> tuple[tuple[Vote, ...], int]:
-        """Return the first votes from this slot on, and the slot at which the next page begins, or END_SLOT."""
+        """Return a page of votes from `first_slot` on, and the slot at which the next page begins.
+
+        That slot is END_SLOT if there is no next page.
+        """
         stored = []
         if first_slot < self.chosen_through:
             stored = self._store_reader.votes(self._group, first_slot, self.chosen_through - 1, limit_bytes)
@@ -74,7 +77,7 @@ class Votes:
         return tuple(page), end_slot
 
     def cast_between(self, first_slot: int, last_slot: int, limit_bytes: int) -> tuple[Vote, ...]:
-        """Return the first stored votes for these slots, excluding inherited votes, which no learner may count."""
+        """Return a page of the stored votes for these slots. Omit inherited votes, which learners must not count."""
         stored = self._store_reader.votes(self._group, first_slot, last_slot, limit_bytes)
         return tuple(Vote(vote.slot, vote.ballot, vote.value) for vote in stored if not vote.inherited)
 

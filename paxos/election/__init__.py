@@ -9,5 +9,5 @@ leadership_transfer  the leader's side of a transfer
 transferee           the other side: the node that is to lead next
 class_support        which replicated classes a node cannot run
 
-Every few heartbeats a leader runs a *quorum check*: whether a quorum has responded to its heartbeats.
+Every few heartbeats a leader checks whether a quorum has responded to its heartbeats. This is the *quorum check*.
 """

@@ -34,9 +34,10 @@ class Backoff:
         self._allowed_timeouts = 1 + self.probe_timeouts
 
     def after_election(self) -> int:
-        """Return how many timeouts a new leader waits for heartbeat responses: twice its campaign's, plus one.
+        """Return how many timeouts a new leader waits for heartbeat responses.
 
-        Heartbeat responses take the same route as the election's replies, so a slow pre-vote multiplies the wait.
+        The wait is twice the number of timeouts that the campaign took, plus one. A slow pre-vote multiplies the wait,
+        because heartbeat responses take the same route as the election's replies.
         """
         campaign_timeouts = self._allowed_timeouts - self.timeouts_left
         return (1 + 2 * campaign_timeouts) * (1 + self.probe_timeouts)

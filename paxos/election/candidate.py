@@ -8,9 +8,9 @@
   network and the disks are.
 
 This elects a node that can communicate with a quorum in both directions, whenever there is one. Elections matter only
-for liveness, with one exception: a node may forget the ballots it led with, and the acceptors' replies remind it. Ng,
-Haridi, Carbone, "Omni-Paxos" (2023), section 2; Dwork, Lynch, Stockmeyer, "Consensus in the Presence of Partial
-Synchrony" (1988); see docs/internals/protocol.md#leader-election.
+for liveness, with one exception: if a node has forgotten the ballots that it led with, it learns them from the
+acceptors' replies. Ng, Haridi, Carbone, "Omni-Paxos" (2023), section 2; Dwork, Lynch, Stockmeyer, "Consensus in the
+Presence of Partial Synchrony" (1988); see docs/internals/protocol.md#leader-election.
 
 `Probe` is the pre-vote request.
 """
@@ -276,7 +276,10 @@ class Candidate(Observing):
         return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),))
 
     def _keep_waiting(self) -> Effects:
-        """Wait for another timeout, since replies may be slow. Resend a pre-vote, which may have been lost."""
+        """Wait for another timeout, since replies may be slow.
+
+        During a pre-vote, resend the request in case it was lost.
+        """
         self._backoff.timeouts_left -= 1
         if not isinstance(self.phase, PreVoting):
             return Effects(timers=(self._election_timer(),))
@@ -320,7 +323,7 @@ class Candidate(Observing):
     def _skips_election(self, *, outranked: bool) -> bool:
         """Return whether to leave this election to a node that has learned more or has a higher priority.
 
-        Only one in a row is skipped, because that node may fail to lead.
+        This node never skips two elections in a row, because the other node might fail to become leader.
         """
         if self._next_slot >= self._chosen_end and not outranked:
             self._skipped_elections = 0
@@ -413,7 +416,7 @@ class Candidate(Observing):
         )
 
     def _may_await_echoes(self, phase: InOffice) -> bool:
-        """Return whether missing responses may still be queued behind a burst of published requests."""
+        """Return whether to keep waiting for heartbeat responses, which a burst of published requests can delay."""
         time = self._context.time
         if time.milliseconds >= time.burst_until or self._quorum.accepted(phase.echoed):
             return False

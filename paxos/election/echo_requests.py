@@ -8,8 +8,8 @@ depose the leader.
 On a slow network a late response could be mistaken for a prompt one. So each response returns a bit from its heartbeat,
 and the leader flips that bit only after every member has returned it, as in the alternating bit protocol.
 
-The cost is that an idle follower that was reverted together with its memory may be detected up to three heartbeats
-later, unless it votes first.
+Fewer responses have a cost. If an idle follower's machine is reverted to a snapshot, including its memory, detecting
+that can take up to three more heartbeats, unless the follower votes first.
 """
 
 from msgspec.structs import replace

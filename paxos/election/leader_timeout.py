@@ -1,8 +1,8 @@
 """Track whether the leader is alive. On a node without a candidate, the follower also tracks which node leads.
 
-A heartbeat restarts a timer. Under load the leader sends too many proposals and decisions to do the same for each, so
-only their time is recorded. When the timer expires, it is extended to one timeout after the recorded time. So a leader
-is considered dead one timeout after its last message of any kind.
+A heartbeat restarts a timer. Under load the leader sends too many proposals and decisions to restart the timer for
+each, so only the time of the latest one is recorded. When the timer expires, it is extended to one timeout after the
+recorded time. So a leader is considered dead one timeout after its last message of any kind.
 """
 
 from typing import assert_never

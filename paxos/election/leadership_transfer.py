@@ -1,6 +1,6 @@
 """Leadership transfer, the leader's side: hands leadership to another node.
 
-A client requests it, or the leader starts it before it stops.
+A client can request a transfer, and a leader starts one before it shuts down.
 1. The leader asks whether the transferee is ready: it has learned what is chosen, and can reach a quorum. The leader
    keeps proposing.
 2. The leader pauses proposing until everything in flight is chosen. Then it instructs the transferee to campaign.
@@ -181,7 +181,7 @@ class LeadershipTransfer:
         return NOTHING
 
     def _prepare_to_stop(self) -> Effects:
-        """Let the first node that is ready take over.
+        """Transfer leadership to the first node that is ready, because this node is about to stop.
 
         Give up after the time that the other nodes would need to detect this node's failure.
         """
@@ -192,7 +192,10 @@ class LeadershipTransfer:
         return NOTHING if isinstance(self.phase, ProposingPaused) else self._ask_ready("", self._take_over_ticks)
 
     def _search_successor(self) -> Effects:
-        """Look for a node that can run more classes. No transfer begins until one replies, so none is blocked."""
+        """Look for a node that can run more replicated classes than this leader.
+
+        No transfer begins until such a node replies, so the search does not block other transfers.
+        """
         broken = self._classes.known_broken() if self._classes and self._ballot != ZERO else frozenset()
         self._broken_heartbeats = self._broken_heartbeats + 1 if broken else 0
         is_due = self._broken_heartbeats < _SEARCH_HEARTBEATS or self._broken_heartbeats % _SEARCH_HEARTBEATS == 0
@@ -206,7 +209,10 @@ class LeadershipTransfer:
         return self._ask_again(self.phase)
 
     def _ask_again(self, phase: AwaitingReady) -> Effects:
-        """Ask the transferee, or all proposers, whether it is ready. Also broadcast the decisions that it needs."""
+        """Ask the transferee whether it is ready, or ask all proposers if there is no transferee yet.
+
+        Also broadcast the decisions that they need in order to catch up.
+        """
         request = Send(phase.transferee or PROPOSERS, AskReady(self._ballot, self._proposer.next_slot))
         return Effects(send=(request,), timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot),))
 
@@ -261,7 +267,7 @@ class LeadershipTransfer:
         return Effects(send=(Send(phase.transferee, TakeOver(self._ballot)),), timers=(self._timer,))
 
     def _following(self, leader: str) -> Effects:
-        """Record the leader. If it is another node, end the transfer, which succeeded if that is the transferee."""
+        """Record the leader. If another node leads, end the transfer, which has succeeded if the transferee leads."""
         self._leader = leader
         if leader in ("", self._node) or isinstance(self.phase, NotTransferring):
             return NOTHING
@@ -305,7 +311,8 @@ class LeadershipTransfer:
     def _failure_kind(self) -> OutcomeKind:
         """Return the outcome of a failed transfer.
 
-        It is unknown if the transferee was instructed to take over, because it may still become leader.
+        Once the transferee has been instructed to take over, the outcome is UNKNOWN, because that node might still
+        become leader.
         """
         is_take_over_sent = isinstance(self.phase, ProposingPaused) and self.phase.is_take_over_sent
         return OutcomeKind.UNKNOWN if is_take_over_sent else OutcomeKind.NOT_DONE

@@ -1,7 +1,7 @@
 """Leadership transfer, the transferee's side: the node that is to lead next.
 
-The leader asks whether the transferee is ready. It confirms once it has learned everything that the leader had, and a
-quorum of acceptors has replied to it. So a node that cannot lead is never asked to take over, and causes no delay. On
+The leader asks whether the transferee is ready. The transferee confirms once it has caught up with the leader and has
+heard from a quorum of acceptors. So a node that cannot lead is never asked to take over, and causes no delay. On
 `TakeOver` it campaigns immediately, without a pre-vote. A node with a higher priority than the leader offers to take
 over after it has kept up for a while. A node with priority 0 never leads. See
 docs/internals/protocol.md#leadership-transfer.
@@ -118,7 +118,11 @@ class Transferee(Observing):
         return NOTHING
 
     def _count_own_heartbeat(self) -> None:
-        """Halve the wait before the next offer each time that this node has led for as long as that wait."""
+        """Count a heartbeat that this node sent as leader.
+
+        A node waits for a number of heartbeats before it offers to take over. That wait is halved each time the node
+        has led for as many heartbeats.
+        """
         self._own_heartbeat_count += 1
         if self._own_heartbeat_count >= self._needed_heartbeats:
             self._own_heartbeat_count = 0
@@ -172,7 +176,7 @@ class Transferee(Observing):
         return sending(leader.node, Ready(leader, self._priority)) if is_suitable else NOTHING
 
     def _runs_enough_classes(self) -> bool | None:
-        """Return whether this node's classes let it take over; None while it tries to load them."""
+        """Return whether this node can run enough replicated classes to take over, or None while it is loading them."""
         if self._classes is None or self._broken_on_leader is None:
             return True
         broken = self._classes.check_broken()

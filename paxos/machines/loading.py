@@ -1,4 +1,4 @@
-"""Users' state machines in a backup: their images, and the commands that load them into a new cluster."""
+"""User-defined state machines in a backup: their images, and the commands that load them into a new cluster."""
 
 from collections.abc import Iterable, Iterator, Mapping
 
@@ -16,8 +16,8 @@ LOADER = "/restore-machines"
 class Image(Struct, frozen=True, array_like=True):
     """A machine's snapshot and digest.
 
-    `sessions` lists the sessions that were open at the time. `is_used` means that the digest differed from the initial
-    one.
+    `sessions` lists the sessions that were open when the snapshot was taken. `is_used` means that the digest differed
+    from that of a new machine.
     """
 
     digest: int

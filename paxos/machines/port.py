@@ -3,8 +3,8 @@
 A state machine is deterministic: its state and its results depend only on the commands it has executed, in order.
 
 - It reads no clock, draws no random number, and never iterates over a set.
-- An exception of `execute` is the result of that command, and what the command has changed stays. MemoryError and
-  OSError stop the node instead, and so does every exception until the upgrade to 0.4 is finalized.
+- If `execute` raises, the exception becomes the command's result, and the command's changes are not rolled back.
+  MemoryError and OSError stop the node instead. Until the upgrade to 0.4 is finalized, every exception stops the node.
 - Replicas regularly compare digests of their results and machines. A replica that differs from the majority stops.
 
 These rules do not apply to a replicated class, whose replicas only apply the changes that the leader's calls made.
@@ -24,7 +24,7 @@ LARGE_BYTES = 64 * 1024
 
 
 class Executes(Protocol):
-    """The part of a machine that a batch needs."""
+    """The part of the Machine interface that is needed to execute a batch of commands."""
 
     def execute(self, command: bytes) -> bytes:
         """See Machine.execute()."""
@@ -234,9 +234,10 @@ _METHODS = ("execute", "query", "digest", "snapshot", "restore", "waiter")
 def checked(name: str, instance: object) -> Machine:
     """Return the object itself if it implements Machine, and otherwise wrap it as a replicated class.
 
-    Every user's machine passes through here.
+    Every user-defined machine passes through this function.
 
-    Raises ConfigurationError if it is neither, because the node would otherwise fail at the first command.
+    Raises ConfigurationError if the object is neither a machine nor a valid replicated class, because the node would
+    otherwise fail at the first command.
     """
     machine = cast(Machine, instance)
     if missing := [method for method in _METHODS if not callable(getattr(instance, method, None))]:

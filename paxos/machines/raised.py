@@ -1,7 +1,7 @@
 """Represents a state machine's exception as the result of the command that raised it.
 
-Replicas compare only its type, because messages contain addresses and other details that differ between processes. It
-is sent as the reason of a rejection, which clients of every release show to their callers.
+Replicas compare only the exception's type, because messages contain addresses and other details that differ between
+processes. The exception is sent as the reason of a rejection, which clients of every release show to their callers.
 """
 
 from msgspec import Struct
@@ -54,7 +54,11 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
         return "".join(repr(character)[1:-1] for character in line)
 
     def __len__(self) -> int:
-        """Return the size as a result. It ignores the message, because sizes decide which operations are rejected."""
+        """Return the size that this exception counts for as a result.
+
+        The size is a constant. Result sizes decide which operations are rejected, and the message can differ between
+        replicas.
+        """
         return _COUNTED_BYTES
 
 

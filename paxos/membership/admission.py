@@ -2,22 +2,22 @@
 
 An emptied disk looks like a first start, but it may have forgotten promises that others rely on. So a new store asks
 all acceptors to register it. Each acceptor registers the first store of every member, and never another one.
-`Quorum.admits` requires enough acceptors that two stores of one member are never both admitted
-(docs/internals/protocol.md#bootstrap-and-lost-disks). An admitted store stays admitted, so a restart
-waits for no replies. A restart before the admission keeps the replies received so far.
+`Quorum.admits` requires so many registrations that two stores of one member can never both be admitted
+(docs/internals/protocol.md#bootstrap-and-lost-disks). An admitted store stays admitted, so a restart waits for no
+replies. A restart before the admission keeps the replies received so far.
 
 Nodes remember from which store a member's votes and promises came, and ignore any other store of that member. Messages
 from before a store's admission do not make nodes remember the store. So an emptied disk that was started by mistake
 does not lock out the admitted store.
 
 A new store joins an existing cluster if an admitted member of that cluster has registered the store. Otherwise the
-store helps to bootstrap a cluster, but listens first. It does not bootstrap if it has or was given a cluster id, or if
-it has ever seen a foreign cluster. A silent foreign cluster may only be restarting, so the store records on disk that
-it has seen one.
+store listens for an existing cluster, and then helps to bootstrap a new one. It does not bootstrap if it already has a
+cluster id or was given one, or if it has ever seen a foreign cluster. A silent foreign cluster may only be restarting,
+so the store records on disk that it has seen one.
 
-The log store needs no admission, because losing it could only make a node reuse a ballot. An acceptor records that
-store before it promises, and names it in each reply. Quorums intersect, so only one store of a node ever leads. For a
-node that is not a member, this holds until a member is replaced.
+The log store needs no admission, because losing it could only make a node reuse a ballot. An acceptor records a
+proposer's log store before promising anything, and names that store in each reply. Quorums intersect, so only one store
+of a node ever leads. For a node that is not a member, this holds until a member is replaced.
 """
 
 from collections.abc import Iterable
@@ -85,7 +85,7 @@ def should_remember_store(store: str, messages: Iterable[Message], receiver: str
 
 
 def _shows_admission(message: Message) -> bool:
-    """Return whether only an admitted acceptor sends this message."""
+    """Return whether this message proves that its sender is an admitted acceptor."""
     if isinstance(message, StoreRegistered):
         return message.is_founded
     return not isinstance(message, _UNADMITTED)
@@ -135,7 +135,8 @@ class Admission:
     def keeps_out_of(self, group: str) -> bool:
         """Return whether the store takes no part in this group.
 
-        Either the store abstains there, or the group decides the next members and the store has to refresh first.
+        That is the case if the store abstains from the group. It is also the case if the group decides the next
+        membership, and the store has not finished its refresh.
         """
         if group in self.abstains:
             return True
@@ -153,9 +154,10 @@ class Admission:
                 self.refresh = None
 
     def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
-        """Return the record that this store has seen a foreign cluster, unless it exists. The actor must sync it.
+        """Return a record saying that this store has seen a foreign cluster, unless the store already has one.
 
-        A store that `is_refused` stops, and may not have seen the id of the cluster that refused it.
+        The actor must sync the record. `is_refused` means that another cluster has refused this store. The store then
+        stops, possibly without having seen that cluster's id.
         """
         foreign_nodes = self._context.foreign_nodes
         if self.is_admitted or self._has_recorded_foreign_cluster or not (foreign_nodes or is_refused):
@@ -197,7 +199,8 @@ class Admission:
     def _is_admissible(self) -> bool:
         """Return whether enough members have registered this store, and the store may join or bootstrap a cluster.
 
-        It may join if an admitted member of an existing cluster has registered it, which is an invitation.
+        The store may join an existing cluster once it is *invited*, which means that an admitted member of that cluster
+        has registered it.
         """
         has_id = bool(self._context.cluster_id.expected)
         may_bootstrap = self._has_listened and not has_id and not self.awaits_foreign_cluster
@@ -259,8 +262,9 @@ def admission_of(
 ) -> VotingGate:
     """Return the role that decides when the store may vote.
 
-    While the cluster has its first members, that is the admission. After a membership change, every store that is not
-    admitted yet copies the others' votes instead, whichever member it belongs to.
+    While the cluster has its first members, that role is an Admission. After a membership change, every store that is
+    not admitted yet gets a StateTransfer instead, whichever member it belongs to. Such a store copies the votes of the
+    other members.
     """
     admission = Admission(context, store_reader, store_id, has_replica=has_replica)
     # Memberships are numbered from 0, and each change raises the number.

@@ -50,7 +50,7 @@ class BootstrapWatch:
 
 
 def learned_members(node: str, members: Membership, store_reader: StoreReader) -> Membership:
-    """Return the latest membership in the store's decrees, or `members` if the node lost its member id.
+    """Return the latest membership in the store's decrees, or `members` if this node has been removed or replaced.
 
     A departing member continues until another node uses the new membership, because the other nodes may need its vote
     to learn the decision.

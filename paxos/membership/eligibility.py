@@ -13,7 +13,7 @@ from redpaxos.paxos.storage.reader import StoreReader
 
 
 def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:
-    """Return an error if one of the node's stores has recorded a different id for one of its stores.
+    """Return an error if the node's stores do not belong together, according to the store ids that each has recorded.
 
     Other members would also notice a replaced store, but a single-member cluster has no other members.
     """
@@ -27,10 +27,10 @@ def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:
 
 
 def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreReader], asked: Membership) -> str:
-    """Return an error if it is too late to correct the first members of the store `name` to `asked`.
+    """Return an error if it is too late to correct the initial membership in the store `name`.
 
     Until the node has participated, an operator may fix a typo in --members by restarting. A new store has no members
-    to correct. The caller has already found that `asked` differs from the store's members.
+    to correct. The caller has already found that `asked`, the requested membership, differs from the store's members.
     """
     facts = StoreFacts(stores[name])
     is_used = any(map(_is_used, stores.values()))

@@ -70,7 +70,7 @@ class StoreFacts:
         self.has_seen_duplicate_name = self._duplicate_name in self._known
 
     def _under(self, prefix: str) -> dict[str, str]:
-        """Return the facts whose names begin with the prefix, by the rest of their names."""
+        """Return the facts whose names begin with the prefix, keyed by name without the prefix."""
         return {name.removeprefix(prefix): value for name, value in self._known.items() if name.startswith(prefix)}
 
     def is_registered_by(self, member: str) -> bool:
@@ -84,7 +84,7 @@ class StoreFacts:
 
     @property
     def first_members(self) -> str:
-        """Return the names of the first members, as they were last corrected; empty for a new store."""
+        """Return the names of the first members, as last corrected. The result is empty for a new store."""
         name = f"{CORRECTED}{self._correction_count}" if self._correction_count else _FIRST
         return self._known.get(name, "")
 
@@ -125,7 +125,10 @@ class StoreFacts:
         return PeerStore(_COPIED, self.store_id)
 
     def record_seen_cluster(self, cluster_id: str) -> PeerStore:
-        """Return the record of an existing cluster. A cluster at release 3 or earlier has an empty id."""
+        """Return a record saying that this store has seen an existing cluster.
+
+        `cluster_id` is empty for a cluster at release 3 or earlier.
+        """
         return PeerStore(_SEEN_CLUSTER if cluster_id else self._seen_without_id, self.store_id)
 
     def note_duplicate_name(self) -> PeerStore:

@@ -44,7 +44,10 @@ class VotingGate(Role, Protocol):
         ...
 
     def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
-        """Return the records to sync, so that a restart does not bootstrap a cluster next to a foreign one."""
+        """Return the records saying that this store has seen a foreign cluster. The actor must sync them.
+
+        They keep the store from bootstrapping a second cluster after a restart.
+        """
         ...
 
 

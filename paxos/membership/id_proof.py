@@ -11,8 +11,8 @@ only
 - or from the acceptor in its own process.
 
 So each id can be traced back to votes in the actor's own cluster. Only the first members bootstrap a cluster. A node
-that cannot, such as a node without an acceptor, adopts the first id that it sees. That is why an ordinary frame from a
-log store proves nothing.
+that cannot bootstrap one, such as a node without an acceptor, adopts the first id that it sees. That is why an ordinary
+frame from a log store proves nothing.
 """
 
 from redpaxos.paxos.batch import decode_batch

@@ -1,7 +1,7 @@
 """Check the store and the membership of each message's sender.
 
 Each actor remembers one store for every actor of another node. Messages from any other store under that name are
-rejected, because a node that lost its disk may have forgotten promises. That node is notified, and stops if too few
+rejected, because a node that lost its disk may have forgotten promises. The sender is notified, and stops if too few
 members accept its store. docs/internals/protocol.md#bootstrap-and-lost-disks has the reasons; admission.py decides
 which stores are remembered.
 
@@ -102,13 +102,13 @@ class MembershipChangedError(PaxosError):
 
 
 class PassedSenders(Protocol):
-    """The senders whose next frames skip check_envelope(), because passes_again() was true for their last one."""
+    """The senders whose frames skip check_envelope(), because passes_again() was true for their last checked frame."""
 
     # How many envelopes of each node have passed, with the check or without it.
     passed_counts: Counter[str]
 
     def clear(self) -> None:
-        """Check every sender's next frame, because the recorded state of that sender may need correcting."""
+        """Stop skipping the check for each sender's next frame, because its recorded state may need correcting."""
         ...
 
 
@@ -159,14 +159,14 @@ class RefusalNotes:
 
     @property
     def refused_leader(self) -> str:
-        """Return the name of a leader whose heartbeats are being rejected, and the reason; empty if there is none."""
+        """Return the name of a leader whose heartbeats are being rejected, with the reason, or an empty string."""
         age_milliseconds = self._context.time.milliseconds - self._leader_refused_at
         is_recent = age_milliseconds < _REFUSAL_TIMEOUTS * 1000 * self._context.settings.election_timeout_seconds
         return self._leader_refusal if is_recent else ""
 
 
 class Peers(RefusalNotes):
-    """The stores that one actor remembers, and the members that remember another store for this actor."""
+    """One actor's record of its peers' stores, and of the members that reject the actor's own store."""
 
     def __init__(
         self,
@@ -314,7 +314,7 @@ class Peers(RefusalNotes):
         return records
 
     def _check_other_id(self, envelope: Envelope) -> None:
-        """Raise EnvelopeRejectedError for an unexpected cluster id, unless one side may just not know the id yet.
+        """Raise EnvelopeRejectedError for an unexpected cluster id, unless one side might simply not know it yet.
 
         This check comes first, so no frame from another cluster can stop an actor that has an id or was given one.
         """
@@ -336,7 +336,7 @@ class Peers(RefusalNotes):
     def _other_cluster(
         self, envelope: Envelope, answer: Send | None = None, *, sender: str = ""
     ) -> EnvelopeRejectedError:
-        """Return the error for a frame whose cluster id this actor does not share, or may not adopt yet.
+        """Return the error for a frame whose cluster id differs from this actor's, or cannot be adopted yet.
 
         The error is counted under `sender`, or else under the name of the node that sent the frame.
         """
@@ -459,9 +459,9 @@ class Peers(RefusalNotes):
     def _check_own_store(self, channel: str, envelope: Envelope) -> None:
         """Check a frame that has this actor's own node and store name. Raise StoreBehindError if a clone sent it.
 
-        A clone that sends with this same incarnation is detected in every release. Before release 4, stores have no
-        write positions that distinguish a copy from its original, so any process on a copy stops this one. Late frames
-        from this node's former stores and incarnations may raise EnvelopeRejectedError.
+        A clone that has this actor's incarnation is detected in every release. Before release 4, stores have no write
+        positions that distinguish a copy from its original, so this actor stops if any process runs on a copy. A late
+        frame from one of this node's former stores or incarnations can raise EnvelopeRejectedError.
         """
         store_id = self._identity.store_id
         if envelope.store_id != store_id:

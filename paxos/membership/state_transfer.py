@@ -1,10 +1,10 @@
 """State transfer: a new acceptor learns what a lost acceptor may have voted for.
 
-A new acceptor has promised nothing and voted for nothing. So a quorum with the new acceptor could miss a value that a
-quorum with the lost acceptor chose. Therefore the new acceptor first asks members for their promises and votes in every
-group, and keeps the highest of each. It asks enough members that one of them was in every such quorum
-(`Membership.transfer_count`). Those members already use the new membership, so they ignore proposers that use the
-former one. The new acceptor does not participate until the transfer is complete.
+A new acceptor has promised nothing and voted for nothing. If the lost acceptor helped to choose a value, a quorum that
+includes the new acceptor could miss that value. Therefore the new acceptor first asks members for their promises and
+votes in every group, and keeps the highest of each. It asks enough members to overlap with every quorum that included
+the lost acceptor (`Membership.transfer_count`). Those members already use the new membership, so they ignore proposers
+that use the former one. The new acceptor does not participate until the transfer is complete.
 docs/internals/protocol.md#membership-changes has the argument.
 
 The new acceptor inherits these votes: it reports them to proposers, but never to learners. Slots that members have
@@ -227,8 +227,9 @@ class StateTransfer:
     def _refetch_suspected(self) -> None:
         """Request the last page again from the suspected members.
 
-        The member that has just sent its last page may know that their stores are stale. This happens only once per
-        finished member, because under load there are always suspicions, and the transfer must terminate.
+        Another member has just sent its last page, and it might know that the suspected stores are stale. The pages are
+        refetched only once for each member that finishes, because under load there are always suspicions, and the
+        transfer must terminate.
         """
         self._sources += sorted(self.answered_by & self._suspected)
         self.answered_by -= self._suspected
@@ -338,10 +339,11 @@ class StateTransfer:
 class Refresh(StateTransfer, Working):
     """After a removal, each remaining member copies the promises and votes of a quorum, and keeps voting.
 
-    Three of five members may have chosen a value. If one of them is removed, every quorum of the four still knows the
-    value. After a second removal, a quorum of the three might not. So a member takes no part in deciding the next
-    change until it has refreshed. The quorum that decides that change then knows all that was chosen, as if it had
-    chosen it. docs/internals/protocol.md#membership-changes has the argument.
+    Suppose that three of five members have chosen a value. If one of the three is removed, every quorum of the
+    remaining four still knows the value. After a second removal, a quorum of the remaining three might not. So a member
+    takes no part in deciding the next change until it has refreshed. The quorum that decides that change then knows
+    every chosen value, as if its own members had voted for each. docs/internals/protocol.md#membership-changes has the
+    argument.
 
     A page is compared with the store only when all promises and votes of the cycle are on disk. Before the next
     message, the actor rebuilds its acceptors from the store. So no promise or vote ever goes backwards.
@@ -377,7 +379,10 @@ class Refresh(StateTransfer, Working):
         return effects
 
     def _new_records(self, page: StatePage) -> Iterable[Record]:
-        """Defer the log's truncation. Votes may be dropped only once the local replica has a snapshot of them."""
+        """Return a page's records without the log's truncation, which is deferred.
+
+        Votes must not be dropped until the local replica has a snapshot that covers their slots.
+        """
         records = super()._new_records(page)
         return [record for record in records if not (isinstance(record, Truncated) and record.group == LOG)]
 

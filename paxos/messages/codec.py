@@ -86,7 +86,7 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Repeat(Struct, frozen=True, gc=False):
-    """A reference to the earlier frame with this digest, with the sequence number increased by `distance`."""
+    """A reference to the earlier frame with this digest. It stands for that frame, numbered `distance` higher."""
 
     digest: bytes
     distance: int
@@ -214,6 +214,7 @@ def _header(release: int, flags: int) -> bytes:
 def _tag(secret: bytes, channel: str, body: bytes) -> bytes:
     """Return the tag of a frame's channel and body. No channel name contains a zero byte.
 
-    The channel is included because others could replay the frame on a channel where its sequence number is still new.
+    The tag covers the channel. Otherwise an attacker could replay the frame on another channel, where its sequence
+    number is still new.
     """
     return hmac.digest(secret, b"%b\0%b" % (channel.encode(), body), hashlib.sha256)[:_TAG_BYTES]

@@ -36,7 +36,8 @@ class ListedDecree(Struct, frozen=True, array_like=True, gc=False):
 class DecreesPage(Struct, frozen=True, array_like=True, tag=63, gc=False):
     """The acceptor lists decrees in order. A full page may be followed by another.
 
-    Any `quorum_count` of these `members` together know every decided decree.
+    `members` is the fingerprint of the acceptor's quorum. Any `quorum_count` acceptors with that fingerprint together
+    know every decided decree.
     """
 
     number: Slot

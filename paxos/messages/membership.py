@@ -40,7 +40,7 @@ class OtherCluster(Struct, frozen=True, array_like=True, tag=80, gc=False):
 
 
 class Members(Struct, frozen=True, array_like=True, tag=52, gc=False):
-    """A node announces the current membership. It is accepted even if sender and receiver disagree on that."""
+    """A node announces the current membership. The receiver accepts this message even if its own membership differs."""
 
     membership: Membership
 
@@ -58,8 +58,9 @@ class AskState(Struct, frozen=True, array_like=True, tag=53, gc=False):
 class GroupState(Struct, frozen=True, array_like=True, gc=False):
     """What an acceptor has promised in a group. Every slot below `chosen_through` is chosen.
 
-    It no longer has votes for slots below `truncated_end`, not even those on earlier pages. An acceptor that
-    `abstains` does not know what may be chosen in the group, so a new acceptor that learns from it must abstain too.
+    The acceptor no longer has votes for slots below `truncated_end`, even if it sent such votes on earlier pages. An
+    acceptor that `abstains` does not know what may be chosen in the group, so a new acceptor that learns from it must
+    abstain too.
     """
 
     group: GroupName
@@ -84,7 +85,7 @@ class GroupVote(Struct, frozen=True, array_like=True, gc=False):
 class StatePage(Struct, frozen=True, array_like=True, tag=54, gc=False):
     """The member sends a page of its state, in response to `asked`.
 
-    `next` asks for the following page; after the last one it names no group.
+    `next` is the request for the following page. On the last page, its `group` is empty.
 
     `stores` has the ids of the members' acceptor stores by node name: the sender's own, and those that it knows.
     """

@@ -27,9 +27,10 @@ class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
 class Answer(Struct, frozen=True, array_like=True, tag=28, gc=False):
     """The node sends the result of a query, which reflects every slot below `end_slot`.
 
-    If the result is not `known`, another node may have it, unless `body` gives a reason: the machine does not exist, or
-    it cannot answer. `delay` says what the read is waiting for, if that is a replicated class. `needed_bytes` is the
-    size of a result that the node withheld because it exceeds the client's `room_bytes`.
+    If `known` is false and `body` is empty, another node might have the result. If `known` is false and `body` is not
+    empty, `body` says why the query failed: the machine does not exist, or cannot answer. If the read is waiting for a
+    replicated class, `delay` says why. `needed_bytes` is the size of a result that the node withheld because it exceeds
+    the client's `room_bytes`.
     """
 
     number: Slot

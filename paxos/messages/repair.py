@@ -25,9 +25,9 @@ class LearnedRow(Struct, frozen=True, array_like=True, gc=False):
 
 
 class LearnedCopy(Struct, frozen=True, array_like=True, tag=126, gc=False):
-    """The learner sends its row of the slot, or None if that is damaged, deleted or not learned yet.
+    """The learner sends its row of the slot. `row` is None if the row is damaged, deleted or not learned yet.
 
-    The other fields say which, and how far its log is trimmed and truncated.
+    The other fields distinguish these three cases, and show how far the learner's log is trimmed and truncated.
     """
 
     group: GroupName

@@ -40,7 +40,7 @@ _ORIGINAL_BYTES = 1024
 
 
 def _may_repeat(envelope: Envelope) -> bool:
-    """Return whether this is a node's frame of one periodic message, in a release that has repeats."""
+    """Return whether this is a node's envelope with one periodic message, and its release supports repeats."""
     if envelope.release < REPEAT_RELEASE or not envelope.store_id or len(envelope.messages) != 1:
         return False
     return type(envelope.messages[0].message) in PERIODIC
@@ -79,7 +79,10 @@ class SentOriginals:
         self._last_repeats: dict[str, LastRepeat] = {}
 
     def encode(self, envelope: Envelope, channel: str, target: str) -> bytes:
-        """Return a repeat if this envelope, apart from its number, was recently sent here; otherwise a full frame."""
+        """Return a repeat if the same envelope was recently sent on this channel, and otherwise a full frame.
+
+        Envelopes that differ only in their sequence number count as the same.
+        """
         if not _may_repeat(envelope):
             return self._codec.encode(envelope, channel)
         key = (channel, replace(envelope, sequence=0))
@@ -96,7 +99,7 @@ class SentOriginals:
         return frame
 
     def forget(self, request: AskOriginal) -> LastRepeat | None:
-        """Forget all originals of the channel on which a receiver lacks one, and return that channel's last repeat.
+        """Forget all originals on the channel of the requested original, and return that channel's last repeat.
 
         Return None if the original is not this actor's or is already forgotten, so that repeated requests get one
         reply.

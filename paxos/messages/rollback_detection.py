@@ -21,7 +21,7 @@ class LookForTwin(Struct, frozen=True, array_like=True, tag=100, gc=False):
 
 
 class TwinFound(Struct, frozen=True, array_like=True, tag=101, gc=False):
-    """An actor notifies this incarnation, which runs on a copy of its store, that it is the later of the two."""
+    """An actor notifies its clone, which has this incarnation, that the clone started later."""
 
     incarnation: Slot
 
@@ -41,7 +41,10 @@ class CheckMarks(Struct, frozen=True, array_like=True, tag=103, gc=False):
 
 
 class MarksChecked(Struct, frozen=True, array_like=True, tag=104, gc=False):
-    """The store confirms CheckMarks. It adds its own position, with a long trail, and the positions it recorded."""
+    """The store confirms a CheckMarks.
+
+    The reply includes the store's own position, with a long trail, and the positions that it has recorded.
+    """
 
     number: Slot
     mark: Mark

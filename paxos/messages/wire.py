@@ -211,10 +211,10 @@ NO_PREDECESSOR = "the id that it must follow is not in the log"
 
 
 class FindLeader(Struct, frozen=True, array_like=True, tag=14, gc=False):
-    """The client asks the proposers which node leads. It may be waiting for cluster version `needed_release`.
+    """The client asks the proposers which node leads.
 
-    `leaving` lists members that the client is about to remove or replace. Finalization does not wait for them if they
-    are silent.
+    `needed_release` is the cluster version that the client is waiting for, if any. `leaving` lists members that the
+    client is about to remove or replace. If they are silent, an upgrade is finalized without them.
     """
 
     needed_release: Slot = 1
@@ -245,7 +245,10 @@ class Submit(Struct, frozen=True, array_like=True, tag=16, gc=False):
 
 
 class SubmitAppend(Struct, frozen=True, array_like=True, tag=107, gc=False):
-    """A Submit for one append to the log. If it is DONE, its Outcome has all entries of the id. Since release 7."""
+    """Like Submit, but for one append to the log. Since release 7.
+
+    If the append is DONE, its Outcome has all entries that belong to its id.
+    """
 
     append: Append
     attempt: Slot
@@ -351,7 +354,7 @@ class Result(Struct, frozen=True, array_like=True, gc=False):
 class Results(Struct, frozen=True, array_like=True, tag=25, gc=False):
     """The leader sends the results of operations to the client.
 
-    A replica that has executed every slot below `end_slot` has executed them.
+    The operations were executed in slots below `end_slot`.
     """
 
     results: tuple[Result, ...]

@@ -173,7 +173,8 @@ def _may_be_deep(values: list[bytes]) -> list[bytes]:
 def parse_request(payload: bytes, release: int = APPEND_RELEASE) -> Proposal | AppendProposal | JsonRead:
     """Parse a request. Raise MalformedError, with the reason, if it is invalid.
 
-    `release` is the cluster's release, because no node may reject a value that another node accepts and proposes later.
+    The request is validated by the rules of `release`, the cluster's release. All nodes must apply the same rules, or
+    one node could reject a value that another accepts and proposes later.
     """
     if not payload:
         raise MalformedError("not a proposal", "it is empty")
@@ -219,7 +220,7 @@ class _TooEarlyError(MalformedError):
 
 
 def _refuse_new_fields(text: _RequestText, release: int) -> None:
-    """Reject fields that are unknown in the cluster's release, even if they are null, as its nodes would."""
+    """Reject fields that the cluster's release does not know, even if they are null, as nodes of that release do."""
     has_reply_fields = text.reply is not UNSET or text.read is not UNSET or text.id is None or text.decree is None
     if text.values is not UNSET or text.if_last_revision is not UNSET or text.after is not UNSET:
         need = f'"values", "if_last_revision" and "after" need release {APPEND_RELEASE}'
@@ -446,7 +447,10 @@ def rejection(group: str, command: LogCommand, reason: str) -> Announcement:
 
 
 def refusal_of(group: str, refusal: Refusal) -> Announcement:
-    """Return the announcement of an append whose condition did not hold. Only a success may have a `revision`."""
+    """Return the announcement of an append whose condition did not hold.
+
+    It must not have a `revision`, because that field indicates success.
+    """
     append = refusal.append
     match refusal.cause:
         case RefusalCause.CONFLICT:

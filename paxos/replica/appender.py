@@ -109,7 +109,7 @@ class Appender:
                 self.unwritten[entry.id] = entries[index : index + (entry.count or 1)]
 
     def forget_written(self, end_slot: int) -> None:
-        """Drop the cached entries below this slot, if the oldest cached entry is below it."""
+        """Drop the cached entries of the slots below `end_slot`. The cache must not be empty."""
         if next(iter(self.unwritten.values()))[0].slot < end_slot:
             self.unwritten = {key: entries for key, entries in self.unwritten.items() if entries[0].slot >= end_slot}
 

@@ -2,9 +2,9 @@
 
 The leader periodically adds a digest request to a batch. Each replica that executes the batch sends the leader a digest
 of its state. The leader writes the majority's digest to the log, and a replica with a different digest stops. A leader
-whose state differs stops immediately. A leader whose log differs stops at the majority's digest, like any replica: a
-restart does not repair a log, so the node must stop at that slot again instead of leading. The leader also stops if
-several consecutive checks find no majority.
+whose state differs stops immediately. A leader whose log differs stops only when it executes the majority's digest,
+like any replica. A restart does not repair a log, so the restarted node must stop at that slot again instead of
+leading. The leader also stops if several consecutive checks find no majority.
 
 An idle cluster has no batch to carry the request. So if a user-defined machine was called and then stays idle for one
 period, the leader proposes a standalone check. It repeats that check only if replicas differ without a majority. No
@@ -13,12 +13,13 @@ later check would cover a slow replica, so this check counts late digests until 
 Which replicas count:
 - Only members, if at least two of them respond.
 - A replica restored from another replica's snapshot counts only after a majority digest has confirmed it.
-- If too few other replicas remain for that, restored replicas count once every member has reported the same digest.
+- If too few other replicas remain to form that majority, restored replicas count once every member has reported the
+  same digest.
 
 A command that raises an exception triggers a check immediately, because it may have raised on only one replica:
 - The leader replies to the caller once a majority of the members has the leader's digest. Members may be down or have
-  no replica, so at the end of the check it is enough that no replica differs, unless all other replicas have stopped
-  responding since the previous check.
+  no replica, so the leader also replies if the check ends and no replica differs. That does not apply if all other
+  replicas have stopped responding since the previous check.
 - A follower keeps requesting a check until the log has confirmed its digest, so a diverged follower stops even if the
   cluster is idle.
 """
@@ -59,7 +60,10 @@ _RETRY_PERIODS = 2
 
 
 class _Urgency(Struct):
-    """One term's state for urgent checks, which are needed when a command raises or the cluster goes idle."""
+    """The leader's state for urgent checks in one term.
+
+    An urgent check is needed when a command raises an exception or the cluster goes idle.
+    """
 
     # Whether a new check is needed, and whether its digest request has been proposed.
     is_needed: bool = False
@@ -177,7 +181,7 @@ class ConsistencyCheck(Observing):
         return self._propose_check()
 
     def _executed(self, message: Executed) -> Effects:
-        """Handle a requested digest. After any other slot of this leader, request a digest if a check is due."""
+        """Handle an executed slot's digest. If the slot has none, request a digest when a check is due."""
         if message.digest:
             return self._executed_request(message)
         # A new check would end the current one, so do not request one while results are waiting for it.
@@ -277,7 +281,10 @@ class ConsistencyCheck(Observing):
         return self._announce(digest, is_urgent=is_urgent or set(reported.values()) != {digest})
 
     def _announce(self, digest: int, *, is_urgent: bool) -> Effects:
-        """Write the majority's digest, which matches this leader's, to the log, immediately or with the next batch."""
+        """Write the majority's digest to the log, immediately or with the next batch.
+
+        The caller has found that the digest matches this leader's.
+        """
         majority = MajorityDigest(self._slot, digest)
         self._urgency.is_urgent = False
         return self._reply_to_callers() + sending_local(Propose((majority,)) if is_urgent else Piggyback(majority))
@@ -313,7 +320,7 @@ class ConsistencyCheck(Observing):
         return Effects(send=(Send(self._leader, AskCheck(slot)),), timers=(timer,))
 
     def _need_check(self, message: AskCheck | SendAfterCheck) -> Effects:
-        """As the leader, schedule a check for results that report an exception, or at a follower's request."""
+        """As the leader, schedule a check because a result reports an exception, or because a follower asks for one."""
         if isinstance(message, SendAfterCheck):
             self._urgency.uncovered += message.results
         elif self._is_urgently_checking(message.slot):
@@ -328,7 +335,8 @@ class ConsistencyCheck(Observing):
     def _propose_check(self) -> Effects:
         """Propose a digest request if one is needed.
 
-        Defer it while results are waiting for the current check, because a new check would end that one.
+        Defer the request while results are waiting for the current check, because a new check would end the current
+        one.
         """
         urgency = self._urgency
         if not urgency.is_needed or urgency.is_proposed:

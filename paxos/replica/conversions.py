@@ -25,7 +25,10 @@ class Conversions:
         self.old_state_ends: dict[str, int] = {}
 
     def record_call(self, called: str, slot: int) -> None:
-        """Record which old states an operation on this machine may change. The backup loader may change any of them."""
+        """Record that this slot might change the old state of the class `called`.
+
+        An operation on the backup loader might change the old state of any class.
+        """
         for name, machine in self._classes.items():
             if called in (name, LOADER) and machine.takes_calls:
                 self.old_state_ends[name] = slot + 1

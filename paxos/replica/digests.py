@@ -72,7 +72,8 @@ class Digests:
     def add_slot(self, learned: Learned, batch: Batch) -> None:
         """Add a slot's entries to the running hash of the log, before the slot is executed.
 
-        The hash starts with the revision at the upgrade, so earlier entries count only by their number.
+        The hash is seeded with the log's revision at the upgrade. So it covers the number of earlier entries, but not
+        their content.
         """
         if self.of_log is None:
             if not any(type(action) is Upgrade and action.release >= CHECKSUM_RELEASE for action in batch.actions):
@@ -85,7 +86,7 @@ class Digests:
             self.of_log = zlib.crc32(entries, self.of_log)
 
     def after(self, slot: int) -> int:
-        """Return the digest after a recent slot that requested one, or 0."""
+        """Return the digest that was taken after this slot, or 0 if the slot requested none or is not recent."""
         return self._by_slot.get(slot, 0)
 
     def take(self, slot: int, sessions: Sessions) -> None:

@@ -5,7 +5,8 @@ leader, recovery takes the vote with the highest ballot in each subsequent slot 
 2.2). It stops at the first slot without a vote, because slots are executed in order and a state with a gap never
 existed.
 
-Such a vote may never be chosen, so it is executed only on a copy of a stopped node's files or of a running replica.
+The value of such a vote might never be chosen, so it is executed only on a copy of a stopped node's files or of a
+running replica.
 """
 
 from bisect import bisect_left
@@ -45,7 +46,10 @@ def highest_votes(votes: Iterable[_VoteT], first_slot: int) -> list[_VoteT]:
 
 
 def unchecked_batch(value: bytes) -> Batch:
-    """Return a slot's batch without majority digests. A copy may lack the machines or digests to check them."""
+    """Return a slot's batch without its majority digests, which a replica copy might be unable to check.
+
+    The copy can lack the necessary machines or digests.
+    """
     batch = decode_batch(value)
     return replace(batch, actions=tuple(action for action in batch.actions if not isinstance(action, MajorityDigest)))
 

@@ -7,8 +7,8 @@ that it has led.
 
 The client numbers its operations. A session keeps the unsettled results, and returns the same result for a retried
 operation. Unsettled results are limited:
-- Beyond KEPT_RESULT_BYTES the session's operations are refused; beyond KEPT_RESULT_COUNT it ends.
-- Beyond ALL_KEPT_RESULT_BYTES in all sessions, the largest session ends.
+- If a session exceeds KEPT_RESULT_BYTES, its operations are refused. If it exceeds KEPT_RESULT_COUNT, it ends.
+- If all sessions together exceed ALL_KEPT_RESULT_BYTES, the largest session ends.
 Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
 """
 

@@ -1,10 +1,10 @@
 """Copies a snapshot from another replica to a replica that cannot restore its own state.
 
 A replica is without state if other nodes have truncated slots that it missed, if it lost its snapshot, or if its
-version of a class is incompatible with the slots before that class's conversion (paxos/machines/classes/stored.py). It
-learns, votes and serves the log, but it neither executes nor leads. It requests a snapshot from the other replicas and
-stores it part by part, and the node then restarts from it. Ongaro, "Consensus: Bridging Theory and Practice", section
-5.
+version of a class is incompatible with the slots before that class's conversion (paxos/machines/classes/stored.py). Its
+node still learns chosen values, votes and serves reads of the log, but neither executes commands nor leads. It requests
+a snapshot from the other replicas and stores it part by part, and the node then restarts from it. Ongaro, "Consensus:
+Bridging Theory and Practice", section 5.
 
 A page carries a chunk of one part, and only the last part has a digest. A snapshot is identified by its slot. The first
 request, for slot 0, is sent to all replicas and asks for the first page of any snapshot that reaches `from_slot`. Each
@@ -111,7 +111,10 @@ class SnapshotSource:
                 begin = 0
 
     def _part(self, source: str, message: AskSnapshot) -> SnapshotPart | None:
-        """Return the requested part, or the first part of a newer snapshot; None if there is no such part."""
+        """Return the requested part, or None if there is no such part.
+
+        If this node now has a newer snapshot, return the first part of that snapshot instead.
+        """
         snapshot = self._open_snapshots.get(source)
         # The file can only be read forwards, so reopen it for a different snapshot or an earlier part.
         can_continue = (
@@ -224,7 +227,7 @@ class SnapshotTransfer:
         return sending(self._source or LEARNERS, request) + self._ask_later()
 
     def _ask_later(self) -> Effects:
-        """Schedule the next request: soon after a complete response, otherwise later to avoid duplicate pages."""
+        """Schedule the next request. If the last response is incomplete, wait longer, to avoid duplicate pages."""
         if self._is_answered:
             seconds = self._settings.snapshot_pause_seconds
         else:

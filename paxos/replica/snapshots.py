@@ -45,7 +45,10 @@ def _called_machines(origin: Origin, restored: Executor) -> set[str]:
 
 
 def _check_removed_machines(origin: Origin, executor: Executor) -> None:
-    """Raise RestoreFailedError if this node lacks a machine whose first call is in the log after the snapshot."""
+    """Raise RestoreFailedError if this node lacks one of the snapshot's machines, and a later slot calls it.
+
+    This check covers the machines that had never been called when the snapshot was taken.
+    """
     for name in origin.machines:
         if name not in executor.machines and executor.use.has_missed(name):
             raise RestoreFailedError(f"the log has operations for state machine {name!r}, which this node lacks")
@@ -90,7 +93,7 @@ class Snapshots:
     # ---- saving ------------------------------------------------------------------------------------------------------
 
     def count_executed(self, end_slot: int, value: bytes) -> bool:
-        """Account for the executed slot before `end_slot`, and return whether a snapshot is due."""
+        """Count the size of the slot that was just executed, `end_slot - 1`, and return whether a snapshot is due."""
         self._unsaved_bytes += len(value) + _SLOT_BYTES
         self.executed_bytes += len(value) + _SLOT_BYTES
         if self.executed_bytes >= self.log_positions[-1].executed_bytes + self._position_bytes:
@@ -101,8 +104,8 @@ class Snapshots:
     def begin_saving(self, executor: Executor, end_slot: int) -> Effects:
         """Start saving the state before `end_slot`, unless a snapshot is in progress or a machine has much garbage.
 
-        A snapshot would have to free all garbage in one step. Each saved snapshot is verified. A failed verification
-        does not prevent the next snapshot, because it may only have run out of memory.
+        A snapshot would have to free all garbage in one step. Each saved snapshot is verified. A failure does not
+        prevent the next snapshot, because the verification might simply have run out of memory.
         """
         is_being_written = self._snapshot_writer is not None or self.has_just_saved
         if is_being_written or self._store_reader.snapshot_file.is_syncing:

@@ -1,18 +1,18 @@
 """Truncation: deletes slots that only changed state machines, so that the log does not grow without bound.
 
 A slot that produced entries is kept, because users read the proposed values. Any other slot is deleted once enough
-nodes have its effects in a snapshot on disk: this node, and as many others as may lose their disks. Some of the log
-before the snapshot is retained for nodes that were briefly offline; a node that was offline for longer copies a
-snapshot (paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots, and an
-acceptor without a replica follows the leader. Chandra, Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5.
-docs/internals/protocol.md#snapshots-and-truncation explains why nothing is lost.
+nodes have its effects in a snapshot on disk: this node, and one other node for each disk loss that the cluster
+tolerates. Some of the log before the snapshot is retained for nodes that were briefly offline; a node that was offline
+for longer copies a snapshot (paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for
+these slots, and an acceptor without a replica follows the leader. Chandra, Griesemer, Redstone, "Paxos Made Live"
+(2007), section 5.5. docs/internals/protocol.md#snapshots-and-truncation explains why nothing is lost.
 
-A non-member may leave permanently at any time. If its snapshot counts at all, it counts only briefly after each report,
-so a non-member repeats its report while the log grows.
+A non-member can leave permanently at any time. So its snapshot counts only briefly after each report, if at all. A
+non-member therefore repeats its report while the log grows.
 
-Another version of a replicated class would compute different results for its old calls. They are therefore deleted
-right after the conversion, even in an idle cluster: each node saves a snapshot, and reports it until it may truncate. A
-new member then copies the state and runs no old calls.
+Another version of a replicated class would compute different results for its old calls. The slots with those calls are
+therefore deleted right after the conversion, even in an idle cluster. Each node saves a snapshot, and repeats its
+report until it is allowed to truncate. A new member then copies the state and runs no old calls.
 
 The slots before a compaction (compaction.py) are deleted in the same way, because executing them would load the deleted
 state back into memory. Both kinds of slot are *obsolete*.
@@ -118,7 +118,10 @@ class Truncation(Observing):
         return self._truncate()
 
     def _record_report(self, source: str, message: SnapshotSaved) -> Effects:
-        """Record another node's snapshot. Reply if that node has obsolete slots and this one has stopped reporting."""
+        """Record another node's snapshot.
+
+        If that node still has obsolete slots and this node has stopped reporting, reply with this node's report.
+        """
         self._without_replica.discard(source)
         effects = NOTHING
         if source != self._node:

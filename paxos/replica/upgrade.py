@@ -5,8 +5,8 @@ report from every node, because non-members rarely send messages. If all members
 `Upgrade` to the lowest offer. From that action on, replicas execute commands with the new release's semantics. A node
 of an older release cannot decode the action, so it never executes a later slot.
 
-A member that is about to be removed or replaced need not respond, because that change may require the later release and
-the member may be lost.
+A member that is about to be removed or replaced need not respond. That member might be lost, and the membership change
+itself might require the later release.
 
 A cluster that runs as ID_RELEASE needs an id. The leader generates a random id, and proposes it in a separate group.
 That decision includes a release, so it finalizes an upgrade without using a slot. This matters while the log is empty,
@@ -15,8 +15,8 @@ first write, or when a client needs the release.
 
 The *bootstrap leader* is the first leader of a new cluster. It defers commands until the id is decided, so that none
 runs as release 1. It proposes the id, with the lowest offer, as soon as all members offer ID_RELEASE. After an election
-timeout, the minimum number of members needed to start a cluster is enough. If it sees a node older than ID_RELEASE, it
-stops waiting, because that node could not follow.
+timeout, it needs offers only from as many members as it takes to start a cluster. If the leader sees a node older than
+ID_RELEASE, it stops waiting, because that node could not follow.
 """
 
 from collections.abc import Callable
@@ -148,7 +148,10 @@ class ClusterUpgrade:
         return effects
 
     def _bootstrap(self) -> Effects:
-        """As the bootstrap leader, generate the id once enough offers have arrived. Poll while commands wait for it."""
+        """As the bootstrap leader, generate the id once enough offers have arrived.
+
+        A timer repeats this step for as long as commands are waiting for the id.
+        """
         self._cluster_id.is_awaited = self._can_expect_id()
         if not self._cluster_id.is_awaited:
             return NOTHING
@@ -241,7 +244,7 @@ class ClusterUpgrade:
         return sending_local(Propose((Upgrade(lowest, DEFAULT_QUOTA_BYTES if gets_quota else 0),)))
 
     def _has_missed_bootstrap(self) -> bool:
-        """Return whether the cluster is new, and upgrades through its log only because commands preceded its id.
+        """Return whether this is a new cluster that got commands before its id, and so must upgrade through its log.
 
         In an older cluster that has never been upgraded, the stores of the initial members are too old to bootstrap.
         """

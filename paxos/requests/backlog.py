@@ -1,9 +1,9 @@
 """The published proposals with an id that a node keeps in case it becomes the leader.
 
 The leader may need much longer than the request timeout to process a burst, so proposals do not expire by age. The
-leader works in arrival order, so a proposal is *overdue* at a sweep if a later one was executed, or if none was
-executed since the last sweep. It expires after being overdue for the whole request timeout. No method scans more
-proposals than it returns.
+leader works in arrival order, so a periodic sweep marks a proposal as *overdue* if a later proposal was executed, or if
+no proposal was executed since the last sweep. A proposal expires after being overdue for the whole request timeout. No
+method scans more proposals than it returns.
 """
 
 from collections import OrderedDict, deque
@@ -24,7 +24,7 @@ _ANONYMOUS_SWEEP_COUNT = 20
 
 
 class KeptProposal(Struct, gc=False):
-    """A proposal in the backlog. Its value is empty if only the id fit."""
+    """A proposal in the backlog. Its value is empty if the backlog had room only for its id."""
 
     command: LogCommand
     reply: str
@@ -41,7 +41,8 @@ def has_value(command: LogCommand) -> bool:
 class Backlog:
     """Proposals in arrival order.
 
-    Beyond `limit_bytes`, and up to twice that size, only ids are kept, so that their proposals can be rejected.
+    Once the backlog reaches `limit_bytes`, it keeps only the ids of new proposals, so that it can reject them later. It
+    keeps nothing beyond twice that size.
     """
 
     def __init__(self, limit_bytes: int) -> None:

@@ -11,15 +11,16 @@ stale change has no effect and leaves no result in the session. Its call remains
 the client sends it to the next leader.
 
 A class is *broken* on a node that lacks its code or cannot load its state. A leader then looks for a successor
-(paxos/election/leadership_transfer.py). It defers the calls at the start of its term, and later rejects them.
+(paxos/election/leadership_transfer.py). At the start of its term, the leader defers the calls of that class. Later it
+rejects them.
 
 Once the upgrade to release 5 is finalized, the leader converts a class's old state by proposing one change that
 contains all fields (paxos/replica/conversions.py). Until then it proposes the calls themselves, and every replica runs
 them.
 
-Queueing calls in the log instead would take two slots for each call, and would preserve a call that crashes its
-process. Running them in the client would make every client load the state, and let the oldest deployed code keep
-writing.
+Two other designs were rejected. Queueing calls in the log would take two slots for each call, and would preserve a call
+that crashes the process that runs it. Running calls in the client would make every client load the state, and let the
+oldest deployed code keep writing.
 """
 
 from collections import deque
@@ -178,7 +179,8 @@ class ClassQueue:
     def _notify_delay(self, client: str, number: int) -> Effects:
         """Notify a client why its read is delayed. The read keeps its place in the queue.
 
-        The client is notified only once, because it then pauses before it retries, and may miss the response meanwhile.
+        The client is notified only once. After each notice it pauses before retrying, and it could miss the response
+        during that pause.
         """
         if (client, number) in self._notified:
             return NOTHING

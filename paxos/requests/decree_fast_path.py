@@ -97,7 +97,7 @@ class DecreeFastPath(RoleGroup):
         return self._end() if self._is_decided and not self._is_over else NOTHING
 
     def _is_plain(self, message: Submit) -> bool:
-        """Return whether this is the first proposal and can be proposed without further handling."""
+        """Return whether this is the decree's first request, and is valid and simple enough for the fast path."""
         if self._submit is not None or self._is_over:
             return False
         # The roles handle a request for another incarnation of this node, or one with several commands.

@@ -6,8 +6,8 @@ only slot 0. It has no leader, so any node may propose.
 Acceptors list the decrees, because any quorum of them has a vote for every decided decree, whereas no single learner
 has to know them all.
 
-The decision is the group's only entry, with revision 1. A forgotten decree has had that entry deliberately removed, and
-is never decided again. Pending requests fail after the request timeout.
+The decision is the group's only entry, with revision 1. *Forgetting* a decree removes that entry, and the decree is
+never decided again. Pending requests fail after the request timeout.
 
 Every node receives each request on the JSON channel. The leader of the log is *eager*, and proposes immediately. The
 other nodes defer the proposal for a while, so that they do not compete. A query only asks for the decision.
@@ -175,7 +175,10 @@ class DecreeHandler:
         return self._find_decision() + self._start_timer()
 
     def _has_room(self, request: WaitingRequest) -> bool:
-        """Return whether the request fits the node's budget and, unless it is the first, this decree's limit."""
+        """Return whether the request fits both the node's budget and this decree's limit.
+
+        The decree's limit does not apply if no other request is pending.
+        """
         size = _size_bytes(request)
         return size <= self._budget.left_bytes and (not self.requests or self._waiting_bytes + size <= _WAITING_BYTES)
 
@@ -200,8 +203,8 @@ class DecreeHandler:
         """Handle a request from the JSON channel, which every node receives.
 
         While the decree is undecided, only the leader proposes immediately. The other nodes defer the proposal, as do
-        all nodes if there is no leader. The leader responds to any other request, or all nodes do if there is no leader
-        (`answers`).
+        all nodes if there is no leader. Any other request is answered by the leader, or by all nodes if there is no
+        leader (`JsonRequest.answers`).
         """
         command = message.command
         request = WaitingRequest(JSON_CHANNEL, 0, message.id if command is None else command.id, command, message.reply)
@@ -216,7 +219,7 @@ class DecreeHandler:
         return self._query(request) if command is None else self._propose(request, command)
 
     def _defer(self, request: WaitingRequest, *, answers: bool) -> Effects:
-        """Keep a proposal, to propose it here if no decision arrives soon. Only the first one starts the timer."""
+        """Keep a proposal, to propose it here if no decision arrives soon. Only the first proposal starts the timer."""
         if request in self._deferred:
             return NOTHING
         if len(self._deferred) >= _DEFERRED_COUNT or not self._has_room(request):
@@ -393,7 +396,10 @@ class DecreeLister:
         self._store_reader = store_reader
 
     def handle(self, source: str, message: ListDecrees) -> Effects:
-        """Send the next page. The first page starts with the prefix itself as a name, even if that has no vote."""
+        """Send the next page of decrees.
+
+        The first page begins with the decree whose name equals the prefix, even if this acceptor has no vote for it.
+        """
         prefix = decree_group(message.prefix)
         group = self._store_reader.next_group(decree_group(message.after)) if message.after else prefix
         decrees: list[ListedDecree] = []

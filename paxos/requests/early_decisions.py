@@ -16,7 +16,10 @@ _LIMIT_COUNT = 10_000
 
 
 class EarlyDecisions:
-    """Counts early decisions by checksum. They expire, because a client's command is never published."""
+    """Counts early decisions by checksum.
+
+    The counts expire, because a command that a client submitted directly never arrives as a published proposal.
+    """
 
     def __init__(self, time: CycleTime, kept_seconds: float) -> None:
         self._time = time
@@ -54,7 +57,10 @@ class EarlyDecisions:
 
 
 def values_checksum(command: LogCommand) -> int:
-    """Return the checksum for an executed command without an id. Its entries do not show its conditions."""
+    """Return the checksum for an executed command without an id.
+
+    The checksum covers only the values, because a command's entries do not show its conditions.
+    """
     return crc32(b",".join(command.values))
 
 

@@ -13,11 +13,12 @@ clones          the search for another process on a copy of the store
 
 Terms:
 
-- A *write position*, or *position* (the record `Mark`), is one value of a write counter: an incarnation, its number of
-  synced writes, and a *trail* with a *stamp* from the clock for each of the latest writes. It *contains* the positions
-  that led to it.
-- A store is *stale*, or *behind*, if another node knows a position of that store which it has never reached.
+- A *write position*, or *position* (the record `Mark`), is one value of a write counter. It consists of an incarnation,
+  the number of synced writes in that incarnation, and a *trail*. The trail has one *stamp*, taken from the clock, for
+  each of the latest writes. A position *contains* the positions that led to it.
+- A store is *stale*, or *behind*, if another node has seen it at a position that is missing from its own history.
 - Two processes that run on copies of one store are *clones* of each other (`LookForTwin` and `TwinFound` on the wire).
 - A *suspicion* is a position that a third node has relayed, and that the store has not yet proved to have reached.
 - A *check* asks a store whether it has reached certain positions.
+- A virtual machine is *reverted with its memory* if it resumes from a snapshot of both its disk and its memory.
 """

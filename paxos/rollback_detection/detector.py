@@ -1,4 +1,4 @@
-"""Detect stale stores, and keep their votes out of every quorum in which a member has seen their later writes.
+"""Detect stale stores, and keep their votes out of any quorum with a member that has seen their lost writes.
 
 The rules hold once the upgrade to release 4 is finalized:
 
@@ -10,7 +10,7 @@ The rules hold once the upgrade to release 4 is finalized:
 4. A frame is delivered to the roles only if its position continues everything that the actor knows about the sender's
    store, and the actor has received everything that the sender has recorded. Nearly always the frame itself shows both.
    Otherwise the actor holds the frame, and sends a check to that store. So a late frame costs a round trip but stops no
-   node, and a restart needs no member whose vote is not needed anyway.
+   node. After a restart, a node waits only for members whose votes it needs anyway.
 5. When the actor gets a new suspicion about an acceptor, the roles discard that acceptor's replies. So a stale store
    never forms a quorum with a member that has recorded its later incarnation, whichever of the two replies first.
 6. An incarnation begins only after a search for a clone (clones.py), and others record it only after a check. A store
@@ -24,9 +24,9 @@ vectors in Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without 
 docs/internals/protocol.md#rollback-detection has the reasons.
 
 Two cases of that gap are easy to overlook. A machine that was reverted with its memory may never be detected if it
-keeps voting in such quorums, because a store forgets old stamps. That takes 4,096 more writes than the lost history
-had, or 16 more and a restart. Also, a power failure may corrupt the last synced write and lose its count in the guard
-file, which leaves a stale store that cannot detect its own staleness.
+keeps voting in such quorums, because a store forgets old stamps. The evidence is gone once the store has made 4,096
+more writes than the lost history had, or 16 more followed by a restart. Also, a power failure may corrupt the last
+synced write and lose its count in the guard file, which leaves a stale store that cannot detect its own staleness.
 """
 
 from collections import deque
@@ -62,7 +62,7 @@ _EARLY_COUNT = 4096
 
 
 class RollbackDetector:
-    """Decides for each envelope that Peers has accepted whether it is delivered to the roles now, later or never.
+    """Decides whether to deliver an envelope to the roles now, later or never, once Peers has accepted it.
 
     OwnStore checks the actor's own store, and OtherStores tracks the stores of all other actors.
     """
@@ -81,7 +81,7 @@ class RollbackDetector:
 
         - `known` has the remembered store ids, as Peers.known.
         - `has_searched` says whether this process has searched for a clone already.
-        - `has_acceptor` says whether this process runs an acceptor; a member may be started without its own.
+        - `has_acceptor` says whether this process runs an acceptor; a member can be started without its acceptor.
         """
         self._context = context
         self._node = context.node
@@ -245,8 +245,8 @@ class RollbackDetector:
         Raise StoreBehindError if it must stop.
 
         The error is deferred until the search for a clone ends, because the later process must stop with CloneRunsError
-        instead. After StoreBehindError a node may rejoin on a new store, and a clone would then replace its running
-        original.
+        instead. After StoreBehindError a node can rejoin on a new store, so a clone would end up replacing the original
+        process, which is still running.
         """
         has_reached = self._own_store.has_reached(reporter, envelope.incarnation, recorded)
         if not has_reached and self.search is None:
@@ -286,7 +286,8 @@ class RollbackDetector:
     def _handle_relayed(self, sender: Witness, envelope: Envelope, message: Marks) -> Effects:
         """Accept the positions that another store has recorded, if the sender's own position continues the known one.
 
-        Otherwise check the sender first, because it may be a clone that has recorded other clones.
+        Otherwise check the sender first. It might be a clone, and the positions that it relays might belong to other
+        clones.
         """
         self._check_own_store(sender, envelope, message.recorded)
         # During the search the actor sends no check. Without a position, the sender cannot show that it is not stale.

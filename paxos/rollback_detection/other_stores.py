@@ -48,7 +48,7 @@ class OtherStores:
         return self.witnesses.get(f"{store}/{self._known.get(store)}")
 
     def take_marks(self, reporter: str, recorded: Iterable[Marked]) -> Effects:
-        """Record the positions that the node `reporter` has relayed as suspicions.
+        """Record a suspicion for each new position that the node `reporter` has relayed.
 
         An acceptor with a new suspicion may be stale, so the roles are instructed to discard its replies.
         """
@@ -111,9 +111,9 @@ class _DeferredCheck(NamedTuple):
 class CheckAnswers:
     """Responds to other stores' checks. A log store waits until the local acceptor has confirmed its positions too.
 
-    The reason is a leader that is reverted with its memory, which may propose a second value for a slot. The leader's
-    log store cannot show the revert, because a proposal needs no sync. The leader's acceptor can, because the acceptor
-    has synced its vote.
+    A leader that is reverted with its memory could propose a second value for a slot. Its log store does not show the
+    revert, because a proposal needs no sync. Its acceptor store does, because the acceptor synced its vote for the
+    first value.
     """
 
     def __init__(self, node: str, own: WriteCounter, others: OtherStores, *, has_acceptor: bool) -> None:

@@ -31,9 +31,9 @@ class PendingCheck(Struct):
 def _ends(marks: Iterable[Mark]) -> tuple[Mark, ...]:
     """Return a few positions that represent all of these, so that a check stays small.
 
-    A position is dropped if a later one is known to contain it. Of the rest, each incarnation keeps its highest and its
-    lowest three. The highest alone is not enough: it may come from a machine that was reverted with its memory and has
-    since made more writes.
+    A position is dropped if a later one is known to contain it. Of the rest, the highest position and the three lowest
+    are kept for each incarnation. The highest alone is not enough, because it might come from a machine that was
+    reverted with its memory and has since made more writes.
     """
     by_incarnation: dict[int, list[Mark]] = {}
     for mark in sorted(set(marks), key=lambda mark: (mark.incarnation, mark.write_count, mark.trail)):
@@ -72,7 +72,10 @@ class Witness:
 
     @property
     def mark(self) -> Mark | None:
-        """Return the store's latest position that is known to continue its earlier ones, with a long trail."""
+        """Return the store's latest position, with a long trail.
+
+        A position counts only if it is known to continue the store's earlier positions.
+        """
         return None if self._trail is None else self._trail.long_mark
 
     def lets_pass(self, envelope: Envelope) -> bool:
@@ -116,8 +119,7 @@ class Witness:
     def follow(self, mark: Mark) -> bool:
         """Return whether a position in the store's own frame equals or continues the known one, and record it if so.
 
-        An earlier position needs a check: the frame may only be late, but the machine may also have been reverted with
-        its memory.
+        An earlier position needs a check, because either the frame is late or the machine was reverted with its memory.
         """
         known = self.mark
         # The first known position can come only from the response to a check.

@@ -29,7 +29,7 @@ def shortened(mark: Mark, trail_bytes: int = _SHORT_BYTES) -> Mark:
 
 
 def contains(later: Mark, earlier: Mark) -> bool | None:
-    """Return whether one incarnation passed `earlier` on its way to `later`; None if the trail is too short."""
+    """Return whether `earlier` is part of the history of `later`, or None if the trail is too short to tell."""
     if later.incarnation != earlier.incarnation or later.write_count < earlier.write_count:
         return False
     # Without the stamps of the writes since `earlier`, the later trail has to end as the earlier trail does.
@@ -41,7 +41,7 @@ def contains(later: Mark, earlier: Mark) -> bool | None:
 
 
 def extended(known: Mark, found: Mark) -> Mark | None:
-    """Return the later position `found` with both trails joined; None unless the trails overlap, and agree there."""
+    """Return the later position `found` with both trails joined, or None unless the trails overlap and match."""
     if found.incarnation != known.incarnation:
         return None
     new_bytes = (found.write_count - known.write_count) * STAMP_BYTES
@@ -92,7 +92,7 @@ class WriteCounter:
     def begin(self) -> tuple[PeerStore, ...]:
         """Begin this incarnation.
 
-        Return the previous one's record, to be written atomically with the first position.
+        Return the previous incarnation's record, to be written atomically with the first position.
         """
         self._trails.setdefault(self._incarnation, Trail(Mark(self._incarnation, 0, b"")))
         former = (mark for mark in self._stored if mark.incarnation != self._incarnation)
@@ -105,7 +105,7 @@ class WriteCounter:
         return Marked(OWN, (Mark(last.incarnation, last.write_count + 1, trail[-_SHORT_BYTES:]),))
 
     def note_synced(self, record: Marked) -> None:
-        """Announce this record's position from now on, because it is on disk."""
+        """Make this record's position the one that frames carry, now that the record is on disk."""
         (self.mark,) = record.marks
         self._trails[self._incarnation].add(self.mark)
 

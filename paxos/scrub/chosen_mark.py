@@ -1,7 +1,7 @@
 """Records in an acceptor's store how far the log is chosen.
 
-A store survives a damaged vote only in a slot that it knows to be chosen. The acceptor itself persists that only once
-in many slots, which would leave the last votes of an idle log unprotected forever.
+A damaged vote can be repaired only if the store knows that its slot is chosen. The acceptor itself persists
+`chosen_through` only once in many slots. That alone would leave the last votes of an idle log unprotected forever.
 """
 
 from redpaxos.paxos.context import NodeContext

@@ -1,9 +1,9 @@
 """Replaces damaged copies of chosen values with the copies of other stores, one row at a time.
 
-A learned row is replaced by another learner's. A vote is replaced by the chosen value, at a ballot that is no lower
-than one at which it was chosen, and counts as inherited. docs/internals/protocol.md#scrubbing-and-repair explains why
-that is safe. The node stops if every store that could have a copy keeps replying that it has none. As long as any of
-them is silent, the repair keeps retrying.
+A learned row is replaced by another learner's row. A damaged vote is replaced by an inherited vote for the chosen
+value. The new vote's ballot is at least as high as a ballot at which the value was chosen.
+docs/internals/protocol.md#scrubbing-and-repair explains why that is safe. The node stops if every store that could have
+a copy keeps replying that it has none. As long as any of them is silent, the repair keeps retrying.
 """
 
 import zlib
@@ -94,7 +94,11 @@ class Repair:
     # ---- votes -------------------------------------------------------------------------------------------------------
 
     def _vote_from_learned(self, attempt: _Attempt, source: str, copy: LearnedCopy, row: LearnedRow) -> Effects:
-        """Vote for the learned value. A purged value must never be proposed, so then ask the acceptors for theirs."""
+        """Replace the damaged vote with a vote for the learned value.
+
+        If that value might be purged, ask the acceptors for their votes instead, because a purged value must never be
+        proposed.
+        """
         if not _may_be_purged(copy, row):
             return self._replace(attempt, Voted(copy.group, copy.slot, row.ballot, row.value, inherited=True))
         attempt.lacking.add(f"{source}/log")
@@ -104,7 +108,10 @@ class Repair:
         return sending(EVERYONE, AskCopy(copy.group, copy.slot, wants_vote=True))
 
     def _take_vote(self, attempt: _Attempt, source: str, copy: VoteCopy) -> Effects:
-        """Copy a member's vote if it is for the chosen value, which holds at and above the choosing ballot."""
+        """Copy a member's vote if its ballot is at least the ballot at which the value was chosen.
+
+        Every such vote is for the chosen value.
+        """
         if attempt.chosen_ballot is None or source not in self._context.quorum.members:
             return NOTHING
         if copy.ballot < attempt.chosen_ballot:

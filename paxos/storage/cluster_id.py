@@ -28,17 +28,20 @@ UNREAD_ID = "unread"
 
 
 def draw_cluster_id(store_id: str, incarnation: int) -> str:
-    """Return a new id. Both arguments are random, and each copy of a store gets incarnations of its own."""
+    """Return a new cluster id, derived from two random inputs.
+
+    Copies of a store share its id, but they have different incarnations, and so draw different cluster ids.
+    """
     return blake2b(f"{store_id} {incarnation}".encode(), digest_size=8).hexdigest()
 
 
 def founding_value(release: int) -> bytes:
-    """Return the value that is decided with the id. It holds the cluster version that this decision sets."""
+    """Return the value of the cluster id's decree, which holds the cluster version that the decision sets."""
     return b"%d" % release
 
 
 def founded_release(value: bytes) -> int:
-    """Return the release in the value of the cluster id's decree. Release 4 writes `null` instead."""
+    """Return the release in the value of the cluster id's decree. For release 4, that value is `null`."""
     return int(value) if value.isdigit() else ID_RELEASE
 
 
@@ -61,7 +64,7 @@ def checked_cluster_id(given: object) -> str:
 
 
 def recorded_cluster_id(peer_stores: Mapping[str, str]) -> str:
-    """Return the id in a store's PeerStore records; empty if it has none."""
+    """Return the cluster id in a store's PeerStore records, or an empty string if the store has none."""
     return peer_stores.get(_NAME, "")
 
 
@@ -91,7 +94,7 @@ class ClusterId:
 
     @property
     def expected(self) -> str:
-        """The only id that this actor may have; empty if it adopts the first one that it sees."""
+        """The only id that this actor may have, or an empty string if the actor adopts the first id that it sees."""
         return self.known or self.given
 
     def adopt(self, cluster_id: str) -> tuple[PeerStore, ...]:

@@ -45,7 +45,7 @@ def release_of_store(format_number: int) -> int:
 
 
 def snapshot_format(release: int) -> bytes:
-    """Return the key of a snapshot's digest."""
+    """Return the format number of a snapshot, which is used as the hash key of the snapshot's digest."""
     return b"%d" % (4 + release)
 
 

@@ -1,9 +1,9 @@
 """Snapshots: the executor's state before one slot, in parts that are small enough to write between two cycles.
 
-A snapshot is used only if it is complete, its digest is correct, it was saved for this store, and this node has each of
-its machines that was ever called. Otherwise the state comes from the log or, if that is truncated, from another
-replica. A machine that the snapshot lacks starts empty, unless the log already has operations for it. Ongaro,
-"Consensus: Bridging Theory and Practice", section 5.
+A snapshot is used only if it is complete, has the right digest, and was saved for this store. This node must also have
+every machine in the snapshot that was ever called. Otherwise the state comes from the log or, if that is truncated,
+from another replica. A machine that the snapshot lacks starts empty, unless the log already has operations for it.
+Ongaro, "Consensus: Bridging Theory and Practice", section 5.
 """
 
 from collections.abc import Iterable, Iterator
@@ -65,7 +65,7 @@ class SnapshotReader(Protocol):
 
     @property
     def durable_slot(self) -> int:
-        """The slot of the last snapshot that is synced to disk, if it was saved since the start; otherwise 0."""
+        """The slot of the last snapshot that is synced to disk, or 0 if none has been saved since startup."""
         ...
 
     @property
@@ -86,7 +86,7 @@ class SnapshotReader(Protocol):
 
 
 class _Digests:
-    """The digest of a snapshot's contents in the format of each of these releases.
+    """Computes the digest of a snapshot's contents once for each release, because each release has its own format.
 
     The digest that matches identifies the snapshot's release.
     """
@@ -185,9 +185,9 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
 
 
 def verify_in_steps(parts: Iterable[SnapshotPart], from_slot: int = 0) -> Iterator[bool]:
-    """Yield a value for each part, and one at the end.
+    """Verify a snapshot one part at a time. Yield a boolean for each part, and a final one.
 
-    All are True if this is a complete and undamaged snapshot of `from_slot` or of a later slot.
+    All of them are True if the snapshot is complete and undamaged, and its slot is `from_slot` or later.
     """
     digest = _Digests()
     slot = 0

@@ -18,7 +18,7 @@ def find_truncated_slots(
 ) -> tuple[SlotRange, ...]:
     """Return the slot ranges that are missing from `learned`, a page that starts at `first_slot`.
 
-    An empty page is missing all truncated slots from there on.
+    If the page is empty, all truncated slots from `first_slot` on count as missing.
     """
     if not learned:
         truncated = store_reader.truncated(group)

@@ -14,8 +14,8 @@ dropped         summarizes the keys whose changes have been dropped from the his
 claims          finds unclaimed keys, and wakes one waiting client for each
 snapshot        saves and restores a point-in-time copy of the store, for snapshots and backups
 
-A *tick* is a log action that starts TTLs and expires keys (paxos/requests/key_expiry.py proposes it). *Garbage* is the
-items of deleted keys that still await cleanup. A *waiter* is a function that returns a query's result, or b"" while
+A *tick* is a log action that starts TTLs and expires keys (paxos/requests/key_expiry.py proposes it). The items of
+deleted keys are *garbage* until they are freed. A *waiter* is a function that returns a query's result, or b"" while
 there is nothing to report; to *wake* a waiter is to schedule another call to it.
 
 CONTRIBUTING.md explains how to add a command.

@@ -45,7 +45,7 @@ def claimed_key(key: str) -> str:
 
 
 class _Search(Struct):
-    """The progress of a range search. At `revision`, `found` listed all free keys up to `last`, in order."""
+    """The progress of a range search. `found` has the keys up to `last` that were free at `revision`, in order."""
 
     revision: int
     found: list[str]
@@ -69,7 +69,8 @@ class FreeKeys:
     def find(self, claim: ClaimFree) -> list[tuple[Item, Item | None]]:
         """Return the items that this command would claim, each with its attachment. The result is at most one page.
 
-        An attachment is the key that the item's creating command appended to the prefix `claim.attached`, if any.
+        The command that created an item may also have appended a key under the prefix `claim.attached`. That key is the
+        item's attachment.
         """
         found: list[tuple[Item, Item | None]] = []
         size = 0

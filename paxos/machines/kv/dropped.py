@@ -27,7 +27,7 @@ _revision_of = attrgetter("revision")
 
 
 class _Span(Struct, frozen=True, gc=False):
-    """The keys from `first` to `last`, inclusive, may have dropped changes up to this revision."""
+    """A range of keys, `first` to `last` inclusive, whose changes up to `revision` may have been dropped."""
 
     first: str
     last: str

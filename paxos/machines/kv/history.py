@@ -104,8 +104,8 @@ class History:
         """Return how many deletions after the first `max_count` can be skipped without changing the result.
 
         The first `max_count` deletions evict all earlier changes, and the last `max_count` evict everything before
-        them. If the keys are too short to reach the byte limit, the history's length in between repeats every `period`
-        deletions.
+        them. In between, the history's length follows a cycle of `period` deletions, so whole cycles can be skipped.
+        That holds only if the keys are too short to reach the byte limit.
         """
         if (self.max_count + 1) * (removed.longest + CHANGE_BYTES) > self._bytes:
             return 0
@@ -235,7 +235,7 @@ class Watch:
     def notify(self, revision: int) -> bool:
         """Notify the watch of a change that may affect it, and return whether the watch must be called.
 
-        `revision` is that of the first such change since the last call.
+        `revision` is the revision of the first such change since the watch was last called.
         """
         # If the watch was caught up, no earlier change matches it, so it can skip them.
         if self._is_caught_up:

@@ -159,7 +159,7 @@ def item_bytes(item: Item) -> int:
 class SessionKeys:
     """The ephemeral keys of each session.
 
-    They are kept sorted, because sorting a million keys when a session closes would take a second.
+    They are kept sorted, because sorting a million keys would take a second when a session closes.
     """
 
     def __init__(self) -> None:

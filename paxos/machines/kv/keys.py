@@ -134,7 +134,7 @@ class SortedKeys:
         return Runs(removed, self._longest)
 
     def between(self, first: str, end: str | None, after: str | None = None) -> Iterator[str]:
-        """Return the keys from `first` up to `end` in order, or those that begin with `first`.
+        """Return the keys from `first` up to `end`, in order. If `end` is None, treat `first` as a prefix.
 
         Keys up to `after` are left out.
         """

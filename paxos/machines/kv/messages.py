@@ -232,7 +232,10 @@ class Transaction(Struct, frozen=True, array_like=True, tag=6, forbid_unknown_fi
 
 
 class ExemptTransaction(Transaction, frozen=True, tag=17):
-    """A transaction that the quota never rejects, although its keys count. Schedulers use it to record their runs."""
+    """A transaction that the quota never rejects. Schedulers use it to record their runs.
+
+    The keys that it writes still count against the quota.
+    """
 
 
 class GetUsage(Struct, frozen=True, array_like=True, tag=18, forbid_unknown_fields=True, gc=False):
@@ -285,8 +288,8 @@ class ClaimFree(Struct, frozen=True, array_like=True, tag=13, forbid_unknown_fie
 
     Each claim increments the version of its key, so the version counts the claims.
 
-    A claim is an ephemeral key with the value `holder`, and its removal frees the key. With `attached`, the result also
-    includes the key that was appended to this prefix by the command that created the claimed key.
+    A claim is an ephemeral key with the value `holder`, and its removal frees the key. The command that created a
+    claimed key may also have appended a key under the prefix `attached`. The result then includes that key too.
 
     >>> _ = cluster.kv.put("jobs/print", "")
     >>> [[one.claim.key for one in cluster.kv.submit(ClaimFree(Free("jobs/"))).result().keys] for _ in range(2)]

@@ -4,8 +4,8 @@ The state consists of the keys and the stored fields of replicated classes. A ke
 fixed overhead. Every replica must reach the same decision, so no release may change these rules or numbers.
 
 Each replica frees garbage at its own pace (items.py). Garbage counts until it is freed, so a replica frees it before
-rejecting a write. Claims count too, but are never rejected, so that a full store can be emptied under a lock. An
-ExemptTransaction is never rejected either, so that a scheduled job can empty the store.
+rejecting a write. Claims count too, but are never rejected, so that a client can take a lock in order to empty a full
+store. An ExemptTransaction is never rejected either, so that a scheduled job can empty the store.
 
 Freeing a million garbage items takes about 1.5 s. While the state is far above its quota, a write that follows a large
 deletion can therefore pause each replica for that long.

@@ -141,7 +141,10 @@ class FrozenKeys:
         return tuple(keys), position
 
     def _verify_up_to(self, end: int) -> None:
-        """Verify the items before `end` and as many lifetimes. At the last item, verify all remaining lifetimes."""
+        """Verify the items before `end`, and an equal number of lifetimes.
+
+        Once `end` is past the last item, verify all remaining lifetimes.
+        """
         count = max(0, end - self._checked_end)
         self._checked_end += count
         for check in self._checks:

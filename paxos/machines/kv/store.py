@@ -265,8 +265,9 @@ class KeyValue:
     def digest(self) -> int:
         """Return a checksum by which replicas compare their state.
 
-        It covers the latest changes and the store's size, the number of lifetimes and their next expiry if there are
-        any, and the quota if there is one. Since CHECKSUM_RELEASE it also covers every write and every lifetime.
+        It covers the latest changes, the store's size, and the quota if there is one. If any key has a lifetime, it
+        covers the number of lifetimes and their next expiry. Since CHECKSUM_RELEASE it also covers every write and
+        every lifetime.
         """
         latest = self._history.changes[-_DIGESTED_COUNT:]
         if self._history.kept_bytes > _DIGESTED_BYTES:
@@ -322,8 +323,8 @@ class KeyValue:
     def _carry_out(self, command: KeyValueCommand | None) -> bytes:
         """Execute one decoded command, at one revision, and return its encoded result.
 
-        A command newer than the cluster's release is rejected like undecodable bytes, as older replicas would reject
-        it.
+        A command that needs a later release than the cluster's is rejected as undecodable, because older replicas would
+        reject it that way.
         """
         missing = self._missing_features
         is_too_new = missing and command is not None and traits_of(command).feature in missing

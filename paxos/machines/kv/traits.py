@@ -13,7 +13,7 @@ from redpaxos.paxos.machines.kv import messages as kv
 
 
 class Feature(Enum):
-    """A set of commands introduced together, with their minimum release and their name in error messages."""
+    """Commands that were introduced together, with the release that they need and a name for error messages."""
 
     BASIC = releases.FIRST_RELEASE, "the key-value store"
     TTL = releases.TTL_RELEASE, "a time to live"

@@ -11,7 +11,7 @@ SCANNED_COUNT = 2000
 
 
 def usage_page(items: Items, query: GetUsage) -> UsagePage:
-    """Return the groups of the next keys. Each key is in exactly one group.
+    """Return the usage of one page of keys, grouped by prefix. Each key is in exactly one group.
 
     A segment ends with a slash or a colon. The rest of a key after its last segment is never part of a group's name.
     """
