@@ -33,9 +33,9 @@ def main() -> int:
         metavar="file",
         help="where the progress is saved",
     )
-    parser.add_argument("--only", default="", help="only the mistakes whose name contains this")
+    parser.add_argument("--only", default="", help="only the mutants whose name contains this")
     parser.add_argument(
-        "--table", action="store_true", help="run nothing, and print all mistakes with the engines that find them"
+        "--table", action="store_true", help="run nothing, and print all mutants with the engines that find them"
     )
     given = parser.parse_args()
     ledger = ledgers.read()
@@ -55,7 +55,7 @@ def main() -> int:
             ledger.setdefault(name, []).append(engine)
     ledgers.write(ledger)
     click.echo(
-        f"the general engines find {len(ledger)} of {len(MUTANTS)} mistakes, and have to find {ledgers.LEAST_FOUND}"
+        f"the general engines find {len(ledger)} of {len(MUTANTS)} mutants; the minimum is {ledgers.LEAST_FOUND}"
     )
     return int(len(ledger) < ledgers.LEAST_FOUND)
 

@@ -51,7 +51,7 @@ class Function(Struct, frozen=True):
         *classes, _ = names = self.name.split(".")
         for name in reversed(classes):
             source = f"class {name}:\n{indent(source, '    ')}"
-        code = compile(source, f"<planted in {self.name}>", "exec", dont_inherit=True)
+        code = compile(source, f"<mutant of {self.name}>", "exec", dont_inherit=True)
         for name in names:
             code = next(inner for inner in code.co_consts if isinstance(inner, CodeType) and inner.co_name == name)
         return code

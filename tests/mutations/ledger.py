@@ -13,24 +13,24 @@ LEDGER = Path(__file__).with_name("ledger.json")
 Ledger = dict[str, list[str]]
 """The engines that catch each mutant, by its name. Mutants that no engine catches are omitted."""
 
-HEAD = """# Planted mistakes
+HEAD = """# Mutants
 
-Each row is a mistake in one line of the real code. Its own test finds it (tests/mutations). The last column
-names the engines that find it without knowing what to look for: {found} of {total} mistakes.
+Each row is a deliberate bug in one line of the real code. Its own test catches it (tests/mutations). The last column
+names the engines that catch it without knowing what to look for: {found} of {total} mutants.
 
-| mistake | what it breaks | in | its own test | found unaided by |
+| mutant | what it breaks | in | its own test | found unaided by |
 |---|---|---|---|---|
 """
 PAIRS_HEAD = """
-## Mistakes that hide each other
+## Mutants that mask each other
 
-Two defences guard one thing. Either mistake alone is not seen by the test; both together are.
+Two defences guard one thing. The test catches the two mutants only together.
 
 | one | and | why one alone does no harm | test |
 |---|---|---|---|
 """
 EQUIVALENT_HEAD = """
-## Changes that are no mistakes
+## Equivalent mutants
 
 | change | in | why it breaks nothing |
 |---|---|---|

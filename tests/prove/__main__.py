@@ -84,7 +84,7 @@ def _lock(output: BinaryIO, name: str) -> None:
         fcntl.flock(output, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
         raise click.ClickException(
-            f"{name} is still at work, for another run or for one that was killed: wait for it, or end it"
+            f"{name} is still running, for another run or for one that was killed: wait for it, or end it"
         ) from None
 
 
@@ -112,15 +112,15 @@ def write_proof(directory: Path, proof: Proof) -> None:
 
 
 @click.command(help=__doc__)
-@click.option("--large", is_flag=True, help="Take the large counts.")
-@click.option("--scale", default=1.0, show_default=True, help="What share of each engine's count.")
+@click.option("--large", is_flag=True, help="Use the large counts.")
+@click.option("--scale", default=1.0, show_default=True, help="The fraction of each engine's count.")
 @click.option("--only", type=click.Choice(_NAMES), multiple=True, help="Only these engines.")
 @click.option(
     "--directory",
     type=click.Path(path_type=Path),
     default=Path("proof"),
     show_default=True,
-    help="Where everything is kept.",
+    help="Where to save logs and progress.",
 )
 def main(*, large: bool, scale: float, only: tuple[str, ...], directory: Path) -> None:
     """Run the engines that have not passed yet."""
@@ -138,7 +138,7 @@ def main(*, large: bool, scale: float, only: tuple[str, ...], directory: Path) -
             ended = results[engine.name] = run_engine(engine, count, directory, proof.seed, show_progress)
         write_proof(directory, proof)
         click.echo(
-            f"  {'nothing is wrong' if ended.code == 0 else f'ENDED WITH {ended.code}'}, "
+            f"  {'passed' if ended.code == 0 else f'FAILED with exit code {ended.code}'}, "
             f"{ended.seconds:.0f} s: {ended.last_line}"
         )
         for command in ended.repeat:
@@ -158,7 +158,7 @@ if __name__ == "__main__":
     try:
         main(standalone_mode=False)
     except (click.Abort, KeyboardInterrupt):
-        sys.exit("stopped; the same command goes on")
+        sys.exit("stopped; run the same command to resume")
     except click.ClickException as error:
         error.show()
         sys.exit(2)

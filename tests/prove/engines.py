@@ -94,14 +94,14 @@ def _properties(count: int, directory: Path, seed: int) -> Command:
 ENGINES = (
     Engine(
         "long-tests",
-        "tests at the most, of those that `make test` leaves out",
+        "tests at most, of those that `make test` leaves out",
         1_000,
         lambda count, directory, seed: _module("tests.prove.long_tests", count, directory / "long-tests.txt", seed),
     ),
     Engine("properties", "examples for each test with hypothesis", 500, _properties),
     _in_parts(
         "planted",
-        "planted mistakes that the general engines find again",
+        "mutants that the general engines must still catch",
         max(LEAST_FOUND, len(read())),
         "tests.prove.mutations",
     ),
@@ -127,7 +127,7 @@ ENGINES = (
     _nemesis("soak", 10),
     # A shorter run cannot judge object counts. This one detects a leak of two objects per round, `--large` of one.
     _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 20, "tests.prove.lasting"),
-    _in_parts("frames", "spoiled frames", 500_000, "tests.fuzz"),
+    _in_parts("frames", "corrupted frames", 500_000, "tests.fuzz"),
     _in_parts("port-streams", "byte streams for the gateway's parser", 500_000, "tests.gateway.searches", "streams"),
     _in_parts(
         "port-commands", "commands for the gateway and a real server", 60_000, "tests.gateway.searches", "commands"
@@ -149,7 +149,7 @@ ENGINES = (
     _simulation("rounds", "clusters in lossy rounds", 400),
     Engine(
         "model",
-        "cases of the model, searched whole by TLC",
+        "cases of the model, checked exhaustively by TLC",
         ENDING_CASE_COUNT,
         lambda count, directory, seed: _module("tests.spec", "--kept", directory / "model.json", *CASES[:count]),
     ),

@@ -124,7 +124,7 @@ def test_an_engine_does_not_run_twice_concurrently(tmp_path: Path) -> None:
     def run_another(said: str) -> None:
         prove.run_engine(engine_of(""), 1, tmp_path, SEED)
 
-    with pytest.raises(click.ClickException, match="is still at work"):
+    with pytest.raises(click.ClickException, match="is still running"):
         prove.run_engine(engine_of("import signal; signal.pause()"), 1, tmp_path, SEED, run_another)
 
 
