@@ -109,7 +109,9 @@ def parse_size(text: str) -> int | None:
     number, prefix, binary = found.groups()
     base = 1024 if binary else 1000
     exponent = _SIZE_PREFIXES.index(prefix.lower()) + 1 if prefix else 0
-    return int(Decimal(number) * base**exponent)
+    size = Decimal(number) * base**exponent
+    # "0.5" lacks a unit. Rounded down to 0, it would turn a limit off.
+    return None if 0 < size < 1 else int(size)
 
 
 def shortened(text: str, count: int = 60) -> str:

@@ -71,6 +71,7 @@ def test_every_size_in_the_file_may_have_a_unit(tmp_path, text, size):
     [
         ('"lots"', "such as 500MB"),
         ('"-1MB"', "such as 500MB"),
+        ('"0.5"', "such as 500MB"),
         ('"0MB"', "above 0"),
         ("64mb", "size with a unit needs"),
     ],
