@@ -81,29 +81,29 @@ class DatabaseScheduler(Scheduler):
         if entry.row.is_one_off:
             self._retire(entry)
         # The record now holds the time of this send.
-        elif sent_at := self._row_notes.since(entry.row):
+        elif sent_at := self._row_records.since(entry.row):
             # This is not retried, so the row's `total_run_count` falls behind while the database is unreachable.
             with self._tables.logging_errors():
                 self._tables.count_run(entry.row, sent_at)
 
-    def _open(self, notes: Records) -> None:
+    def _open(self, records: Records) -> None:
         """Prepare the tables and the row records. The import is deferred until Django is set up."""
         from redpaxos.celery import tables
 
         self._tables = tables
-        self._row_notes = RowRecords(notes, self._failures)
+        self._row_records = RowRecords(records, self._failures)
         # This is read before the tasks of the settings are written, because that writing counts as an edit.
         self._edited_at = tables.last_edit()
 
     def _record_sent(self, entry: RowEntry) -> bool:
         """Record that the row is being sent. Returns False if the lock was lost."""
         self._is_sent = True
-        return self._row_notes.write_sent(entry.row, self._now())
+        return self._row_records.write_sent(entry.row, self._now())
 
     def _record_refused(self, entry: RowEntry) -> None:
         """Revert the record that the row was sent, because the broker refused the task."""
         self._is_sent = False
-        self._row_notes.revert()
+        self._row_records.revert()
 
     def _follow_changes(self) -> None:
         """Reread the rows if they may have changed, or if the clock was set back."""
@@ -126,12 +126,12 @@ class DatabaseScheduler(Scheduler):
         self._reread_at = time.monotonic() + _REREAD_SECONDS
         now = self._now()
         self._ticked_at = now  # Ensures that setting the clock back causes only one reread.
-        entries = self._row_notes.resume(rows, reading, self.app, now)
+        entries = self._row_records.resume(rows, reading, self.app, now)
         if entries is None:
             raise SystemExit("beat is stopping: the lock was lost")
         self.schedule = entries
         for entry in entries.values():
-            if self._row_notes.is_spent(entry.row):
+            if self._row_records.is_spent(entry.row):
                 self._retire(entry)
             elif entry.row.expires_at and entry.row.expires_at <= now:
                 with self._tables.logging_errors():
@@ -147,8 +147,8 @@ class DatabaseScheduler(Scheduler):
         # The entry stays in the schedule, because the agenda has its name. With this `retry_at` it is never due.
         self.schedule[entry.name].retry_at = time.monotonic() + FOREVER_SECONDS
         with self._tables.logging_errors():
-            if self._tables.disable_spent(entry.row, self._row_notes.since(entry.row)):
-                self._row_notes.forget(entry.row)
+            if self._tables.disable_spent(entry.row, self._row_records.since(entry.row)):
+                self._row_records.forget(entry.row)
                 return
         # The row was edited, or the database failed. The next read of the rows retries.
         self._reread_at = time.monotonic() + self.max_interval

@@ -48,9 +48,9 @@ class Records:
         """Return the records whose keys begin with `prefix`."""
         return {item.key: item.value for item in self._store.items(prefix)}
 
-    def write(self, notes: dict[str, bytes]) -> bool:
+    def write(self, records: dict[str, bytes]) -> bool:
         """Write these records, deleting those with empty values. Returns False if the lock was lost."""
-        operations: list[Operation] = [Put(key, value) if value else Delete(key) for key, value in notes.items()]
+        operations: list[Operation] = [Put(key, value) if value else Delete(key) for key, value in records.items()]
         return all(
             self._write_together(operations[start : start + _NOTE_COUNT])
             for start in range(0, len(operations), _NOTE_COUNT)
@@ -69,21 +69,21 @@ class Records:
 class TaskRecords:
     """The records of the tasks in `beat_schedule`. They are written only while the lock is held."""
 
-    def __init__(self, notes: Records, failures: Failures) -> None:
-        self._notes = notes
+    def __init__(self, records: Records, failures: Failures) -> None:
+        self._records = records
         self._failures = failures
-        self._prefix = notes.prefix
+        self._prefix = records.prefix
 
     def write(self, name: Any, sent_at: datetime) -> bool:
         """Record when this task was last sent. Returns False, and writes nothing, if the lock was lost."""
-        return self._notes.write({self._key_of(name): _text_of(sent_at)})
+        return self._records.write({self._key_of(name): _text_of(sent_at)})
 
     def resume(self, schedule: dict[Any, Any], zone: tzinfo, now: datetime) -> bool:
         """Restore each Celery entry's last run time from its record, and record any changes.
 
         An entry whose timetable raises an error is removed from the schedule. Returns False if the lock was lost.
         """
-        found = self._notes.read(self._prefix)
+        found = self._records.read(self._prefix)
         # Both are keyed by beat/LOCK/##DIGEST: `former` has the recorded timetables, and `current` has this host's.
         former = {key: _decode_timetables(value) for key, value in found.items() if self._has_timetables(key, value)}
         current: dict[str, str] = {}
@@ -106,7 +106,7 @@ class TaskRecords:
                 if entry.last_run_at != recorded:
                     changes[key] = _text_of(entry.last_run_at)
                 schedule[name] = entry
-        return self._notes.write(changes | _changed_timetables(former, current, now))
+        return self._records.write(changes | _changed_timetables(former, current, now))
 
     def _key_of(self, name: Any) -> str:
         """Return the key of a task's record.
@@ -166,10 +166,10 @@ def _after_takeover(timetables: _Timetables, current: str | None, now: datetime)
     return others if current is None else {**others, current: None}
 
 
-def _time_in(note: bytes) -> datetime | None:
+def _time_in(record: bytes) -> datetime | None:
     """Return the time in a record, or None if there is none."""
     with suppress(ValueError):
-        return aware(datetime.fromisoformat(note.decode()))
+        return aware(datetime.fromisoformat(record.decode()))
     return None
 
 

@@ -74,17 +74,17 @@ class _RowRecord(msgspec.Struct, frozen=True):
 class RowRecords:
     """The records of all rows. They are read only once, because only the lock holder writes them."""
 
-    def __init__(self, notes: Records, failures: Failures) -> None:
-        self._notes = notes
+    def __init__(self, records: Records, failures: Failures) -> None:
+        self._records = records
         self._failures = failures
-        self._prefix = f"{notes.prefix}#row/"
+        self._prefix = f"{records.prefix}#row/"
         self._known = {
             int(key.removeprefix(self._prefix)): msgspec.json.decode(value, type=_RowRecord)
-            for key, value in notes.read(self._prefix).items()
+            for key, value in records.read(self._prefix).items()
         }
         self._before_sending: dict[int, _RowRecord | None] = {}  # The record replaced by the last write_sent().
-        self._key_of_reading = f"{notes.prefix}#tables"
-        recorded_reading = notes.read(self._key_of_reading).get(
+        self._key_of_reading = f"{records.prefix}#tables"
+        recorded_reading = records.read(self._key_of_reading).get(
             self._key_of_reading, b"null"
         )  # Release 3 records none.
         self._reading = msgspec.json.decode(recorded_reading, type=Reading | None)
@@ -94,14 +94,14 @@ class RowRecords:
 
         Returns None if the lock was lost.
         """
-        notes: dict[int, _RowRecord | None] = dict.fromkeys(self._known)  # A record that stays None is deleted.
+        records: dict[int, _RowRecord | None] = dict.fromkeys(self._known)  # A record that stays None is deleted.
         entries = {}
         for row in rows:
             known = self._known.get(row.id)
             # This record preserves the row's time if the row is disabled or cannot be scheduled. One-off rows need
             # none, because they are sent again once enabled, and there may be many of them.
             if not row.is_one_off:
-                notes[row.id] = _RowRecord(timetable="", since=known.since if known else row.last_run_at)
+                records[row.id] = _RowRecord(timetable="", since=known.since if known else row.last_run_at)
             if row.task:
                 with self._failures.contain(
                     row.task["name"], "is skipped, because its next run time cannot be computed"
@@ -109,12 +109,12 @@ class RowRecords:
                     entry = RowEntry(app=app, row=row, **row.task)
                     # An edit with no timestamp, or with one in the future, counts as made now.
                     edited_at = min(now, self._edit_of(row, reading) or now)
-                    notes[row.id] = self._resume(entry, app.timezone, now, edited_at)
+                    records[row.id] = self._resume(entry, app.timezone, now, edited_at)
                     entries[entry.name] = entry
         # Write the reading last, so that if beat dies here, its successor sees the same edits.
         changes = {} if reading == self._reading else {self._key_of_reading: msgspec.json.encode(reading)}
         self._reading = reading
-        is_written = self._write(notes) and self._notes.write(changes)
+        is_written = self._write(records) and self._records.write(changes)
         return entries if is_written else None
 
     def write_sent(self, row: Row, now: datetime) -> bool:
@@ -182,19 +182,20 @@ class RowRecords:
             return _RowRecord(timetable, since, is_spent=row.is_one_off and row.has_run)
         return _RowRecord(timetable, since, is_spent=known.is_spent and not has_new_timetable)
 
-    def _write(self, notes: dict[int, _RowRecord | None]) -> bool:
+    def _write(self, records: dict[int, _RowRecord | None]) -> bool:
         """Store the changed records, and delete those that are None. Returns False if the lock was lost."""
-        changes = {row_id: note for row_id, note in notes.items() if note != self._known.get(row_id)}
+        changes = {row_id: record for row_id, record in records.items() if record != self._known.get(row_id)}
         encoded = {
-            f"{self._prefix}{row_id}": msgspec.json.encode(note) if note else b"" for row_id, note in changes.items()
+            f"{self._prefix}{row_id}": msgspec.json.encode(record) if record else b""
+            for row_id, record in changes.items()
         }
-        if not self._notes.write(encoded):
+        if not self._records.write(encoded):
             return False
-        for row_id, note in changes.items():
-            if note is None:
+        for row_id, record in changes.items():
+            if record is None:
                 del self._known[row_id]
             else:
-                self._known[row_id] = note
+                self._known[row_id] = record
         return True
 
 

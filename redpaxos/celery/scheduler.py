@@ -187,17 +187,17 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         """Record that the broker accepted a task. This handles Celery's `after_task_publish` signal."""
         self._is_published = True
 
-    def _open(self, notes: Records) -> None:
+    def _open(self, records: Records) -> None:
         """Set up this scheduler's records once beat is connected to the cluster."""
-        self._task_notes = TaskRecords(notes, self._failures)
+        self._task_records = TaskRecords(records, self._failures)
 
     def _record_sent(self, entry: Any) -> bool:
         """Record that the task is being sent. Returns False if the lock was lost."""
-        return self._task_notes.write(entry.name, self.app.now())
+        return self._task_records.write(entry.name, self.app.now())
 
     def _record_refused(self, entry: Any) -> None:
         """Revert the record that the task was sent, because the broker refused the task."""
-        self._task_notes.write(entry.name, entry.last_run_at)  # This entry still has the previous run time.
+        self._task_records.write(entry.name, entry.last_run_at)  # This entry still has the previous run time.
 
     def _follow_changes(self) -> None:
         """Reread the records if the clock was set back. Called at the start of each tick."""
@@ -211,7 +211,7 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
     def _resume(self) -> None:
         """Schedule each task from the time at which any host last sent it."""
         self._ticked_at = self._now()
-        if not self._task_notes.resume(self.schedule, self.app.timezone, self._ticked_at):
+        if not self._task_records.resume(self.schedule, self.app.timezone, self._ticked_at):
             raise SystemExit("beat cannot start: the lock was lost")
         self._agenda = None
 
