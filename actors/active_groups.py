@@ -18,7 +18,7 @@ _DECREE_BYTES = 64 * 1024 * 1024
 
 
 class ActiveGroups:
-    """The role groups in memory. Each is created when its group receives its first message."""
+    """The role groups in memory. A role group is created when the first message for its decree arrives."""
 
     def __init__(self) -> None:
         # Least recently used first. The whole state of every other decree is in the store.
@@ -53,7 +53,7 @@ class ActiveGroups:
                 self._all_bytes += len(record.value)
 
     def evict_idle(self, timers: Timers) -> None:
-        """Evict the least recently used role groups that have no timer, if the count or size limit is exceeded.
+        """If the count or size limit is exceeded, evict the least recently used role groups that have no timer.
 
         The actor calls this after all records are written.
         """

@@ -55,11 +55,14 @@ class RoleActor(pykka.ThreadingActor):
 
     @property
     def actor_ref(self) -> "NodeActorRef":
-        """Return the reference that Pykka registers. It is read-only, because stop_all() may run during start()."""
+        """Return the reference that Pykka registers.
+
+        The reference is read-only, because an application's stop_all() might reach the actor during start().
+        """
         return self._public_ref
 
     def on_start(self) -> None:
-        """Start the roles. Pykka calls no hook if this fails, so the cycle notifies the node itself."""
+        """Start the roles. If that fails, Pykka calls no other hook, so the cycle itself notifies the node."""
         self._run(self._cycle.start)
 
     def on_receive(self, message: Any) -> Any:
@@ -117,7 +120,7 @@ class NodeActorRef(pykka.ActorRef[Any]):
         self._interrupt = interrupt
 
     def tell(self, message: Any) -> None:
-        """Ignore the message. An exception would break a broadcast() that runs while the actor starts."""
+        """Ignore the message. Raising an exception would break a broadcast() that reaches the actor during start()."""
         _log.warning("%s belongs to a node, and answers only ask()", self, extra={"event": "unexpected_message"})
 
     def ask(self, message: Any, *, block: bool = True, timeout: float | None = None) -> Any:
@@ -141,7 +144,10 @@ class NodeActorRef(pykka.ActorRef[Any]):
 
 
 def _interrupt(interruptions: deque[None], mailbox: Mailbox) -> None:
-    """Make the actor return to Pykka's loop once. This holds no reference to the actor, so its state can be freed."""
+    """Make the actor return to Pykka's loop once.
+
+    This function holds no reference to the actor, so that the actor's state can be freed.
+    """
     interruptions.append(None)
     mailbox.stop()
 

@@ -16,7 +16,7 @@ _JOIN_SECONDS = 0.05
 
 
 class ClassThreads:
-    """The threads for one actor's replicated classes. Each starts with its first job."""
+    """The threads for one actor's replicated classes. A thread starts when its class gets its first job."""
 
     def __init__(self, node: str, mailbox: Mailbox, start_thread: StartThread | None) -> None:
         """Without `start_thread`, jobs run on the caller's thread."""

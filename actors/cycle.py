@@ -4,8 +4,8 @@ A cycle makes ONE durable write before it sends, so every promise and vote is on
 busier the actor is, the more messages one sync covers.
 
 Two things happen after sending:
-- Snapshots are saved, and so are records that only duplicate what a quorum has on disk (paxos.storage.records.LAZY).
-  In the steady state (paxos/role_group.py), such records from many cycles are written in one batch.
+- Snapshots and lazy records (paxos.storage.records.LAZY) are saved. A *lazy* record only duplicates what a quorum has
+  on disk. In the steady state (paxos/role_group.py), lazy records from many cycles are written in one batch.
 - Work that the roles have deferred is executed. Each unit of work is written and sent separately.
 
 This class has no thread. actor.py and the simulator call start(), run(), and then stop() or fail().
@@ -136,7 +136,7 @@ class Cycle:
     # ---- lifecycle ---------------------------------------------------------------------------------------------------
 
     def start(self) -> None:
-        """Subscribe, and start the log's roles. If this raises, the node is notified and the actor is stopped."""
+        """Subscribe, and start the log's roles. On an error, notify the node, stop the actor and re-raise."""
         try:
             self._wiring.mailbox.begin(self._timers.run_due, self.entrance.offer)
             self.subscribe()
@@ -193,7 +193,7 @@ class Cycle:
     def _ban_store(self) -> None:
         """Ban this store permanently because it is stale, and notify the other nodes.
 
-        Before release 4 is finalized, only the clone is notified, and it also stops.
+        Before release 4 is finalized, only this node's clone is notified. The clone then stops too.
         """
         # This record makes every later start reject the store.
         self._wiring.storage.write((StoreFacts(self._wiring.storage).note_copied(),), sync=True)
@@ -208,8 +208,8 @@ class Cycle:
     def _discard_wrong_snapshot(self, error: BaseException) -> None:
         """Set the snapshot aside if this replica's state has diverged, because the snapshot may be wrong too.
 
-        The next incarnation then recovers its state from the log or from another replica. It may start in this process,
-        so the store is closed.
+        The next incarnation then recovers its state from the log or from another replica. That incarnation might start
+        in this process, so this method also closes the store.
         """
         if not isinstance(error, StateDiffersError):
             return
@@ -226,7 +226,7 @@ class Cycle:
     # ---- arrivals ----------------------------------------------------------------------------------------------------
 
     def subscribe(self) -> None:
-        """Subscribe to the actor's audiences, and to messages for this node."""
+        """Subscribe to the broadcasts for this kind of actor, and to messages for this node."""
         for target in (*self.audiences, self._node):
             self._wiring.transport.subscribe(self._wiring.channels.incoming(target), self.deliver_for(target))
 
@@ -264,7 +264,7 @@ class Cycle:
         self._post(LOG, Send(self._node, AskReport()))
 
     def _begin_cycle(self) -> list[Item]:
-        """Return this cycle's items. The clock is read afterwards, so no item arrived later than the roles' time."""
+        """Return this cycle's items, then read the clock, so that the roles' time is not before any item's arrival."""
         items = self._wiring.mailbox.take(_CYCLE_MESSAGE_COUNT)
         self._wiring.context.time.milliseconds = self._wiring.clock()
         return items
@@ -300,7 +300,10 @@ class Cycle:
                     assert_never(item)
 
     def _receive(self, channel: str, payload: bytes) -> None:
-        """Pass a frame's messages to the roles, unless it is malformed, forged, duplicated or from an unknown store."""
+        """Pass a frame's messages to the roles.
+
+        Drop the frame if it is malformed, forged, duplicated or from an unknown store.
+        """
         try:
             if payload[FLAGS] in SHORT_FLAGS:
                 envelope = self._frame_checks.receive_short(channel, payload)
@@ -331,7 +334,7 @@ class Cycle:
             self._frame_checks.refuse_sender(channel, error)
 
     def _receive_held(self, channel: str, envelope: Envelope) -> None:
-        """Pass the messages of a frame to the roles, now that the detector has checked the sender's store."""
+        """Pass the messages of a held frame to the roles, now that the rollback detector has checked the sender."""
         # The frame was held before the duplicate check, so that check runs now.
         if self._frame_checks.is_fresh(channel, envelope):
             for group_message in envelope.messages:

@@ -3,12 +3,12 @@
 A frame must pass three checks, in this order:
 
 1. `Peers` checks the sender's name, store and membership.
-2. The detector checks that the sender's store is not stale. It may hold the frame until the store has proved that.
+2. The rollback detector checks that the sender's store is not stale. It can hold the frame until it has proof.
 3. The duplicate filter checks that the frame's sequence number is new.
 
 A repeat (a short frame that refers to an earlier one) is first expanded to its original, and then checked as usual.
 
-Once a frame has passed, its sender becomes a known sender, whose next frame may skip these checks.
+Once a frame has passed, its sender becomes a *known sender*. The next frame of that sender can skip these checks.
 """
 
 from redpaxos.actors.fast_path.known_senders import KnownSenders
@@ -60,7 +60,11 @@ class FrameChecks:
         self.reader = FrameReader(wiring.codec)
 
     def receive_short(self, channel: str, frame: bytes) -> Envelope | None:
-        """Expand a repeat to its envelope. Otherwise request the missing original, or reply to such a request."""
+        """Handle a short frame, which is either a repeat or a request for the original of a repeat.
+
+        Return the envelope of a repeat. If its original is missing, request the original and return None. If the frame
+        is such a request, resend the original and return None.
+        """
         content = self.reader.read(frame, channel)
         if isinstance(content, Envelope):
             return content
@@ -100,9 +104,10 @@ class FrameChecks:
         return True
 
     def _prove_id(self, envelope: Envelope) -> None:
-        """Reply if the node's other actor lacks the cluster id and requests a proof (membership/id_proof.py).
+        """Reply if the node's other actor requests a proof of the cluster id (membership/id_proof.py).
 
-        Any frame from this actor is a valid proof, so it sends its short test message instead of a report.
+        The other actor does so when it lacks the id. Any frame from this actor is a valid proof, so the reply is the
+        short loopback message instead of a report.
         """
         is_asked = GroupMessage(LOG, AskReport()) in envelope.messages
         if is_asked and self._context.cluster_id.known:
@@ -124,7 +129,7 @@ class FrameChecks:
         return False
 
     def _note_known_sender(self, channel: str, envelope: Envelope) -> None:
-        """Let the channel's next frame skip the checks that this frame passed, if their result would be the same."""
+        """Let the channel's next frame skip the checks, if repeating them would give the same result."""
         if not self._detector.is_alive or not self._peers.passes_again(envelope):
             return
         # A witness is the detector's record of the sender's store. A client has no store, and needs no witness.
@@ -137,7 +142,7 @@ class FrameChecks:
     def check_loopback(self, channel: str, source: str) -> None:
         """Record that a frame arrived, and resend the loopback message if it is overdue.
 
-        An actor sends a message to itself to find out whether the server allows it to publish.
+        The *loopback message* is one that an actor sends to itself, to test whether the server lets it publish.
         """
         if channel in self._outbox.inner_channels:
             # The node's other actor may have handed this frame over, which proves nothing about the transport.
@@ -151,7 +156,10 @@ class FrameChecks:
             self._rejections.warn_once("unheard", self._node, warning)
 
     def refuse_sender(self, channel: str, error: EnvelopeRejectedError) -> None:
-        """Count a frame whose sender Peers rejected, unless that is expected. Send the error's reply, if any."""
+        """Count a frame from a sender that `Peers` rejected, and send the error's reply, if any.
+
+        Rejections that are part of a normal start are not counted.
+        """
         # An error without a kind is part of a normal start, such as waiting for the cluster id, and is not counted.
         if error.kind:
             self._rejections.refuse(error.kind, error.sender, str(error), quietly=error.is_transient)

@@ -66,9 +66,9 @@ class LearnerCycle(Cycle):
             super().stop()  # Even after an exception, the node waits for this actor to stop.
 
     def take_former_replica(self, group: str) -> Replica | None:
-        """Return the log replica that the previous incarnation left in memory, only once. Return None for a decree.
+        """Return the log replica that the previous incarnation left in memory. Later calls, and decrees, get None.
 
-        The new roles take over its state, which avoids restoring it from disk.
+        The new roles take over the replica's state, which avoids restoring that state from disk.
         """
         if group != LOG:
             return None
@@ -77,7 +77,7 @@ class LearnerCycle(Cycle):
         return former
 
     def keep_for_restart(self) -> None:
-        """Keep the log's replica for the next incarnation, even if this one has not used it."""
+        """Keep the log's replica for the next incarnation, even if the current incarnation never used the replica."""
         replica = self._log.role(Replica) if self._log.roles else self._wiring.former
         if replica is not None:
             self._wiring.host.keep_replica(replica)
@@ -121,12 +121,12 @@ class LearnerCycle(Cycle):
         return sorted(revisions.items())
 
     def _key_check_report(self, replica: Replica) -> dict[str, int]:
-        """Return the age of the last complete check of all keys; empty before the first check."""
+        """Return the age of the last complete check of all keys, or an empty dictionary before the first check."""
         checked_at = replica.state_checked_at_milliseconds
         return {} if checked_at is None else {"key_check_age_seconds": (self._wiring.clock() - checked_at) // 1000}
 
     def _quota_report(self, replica: Replica) -> dict[str, int]:
-        """Return the size of the state and its quota; empty while the replica has no state."""
+        """Return the size of the state and its quota, or an empty dictionary while the replica has no state."""
         if replica.is_without_state:
             return {}
         quota = replica.executor.quota

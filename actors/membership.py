@@ -31,7 +31,8 @@ class BannedStoreError(StoreMismatchError):
 def check_members(node: str, stores: Mapping[str, Storage], members: Iterable[str]) -> None:
     """Record the cluster's initial members in each store.
 
-    Once the node has participated, raise StoreMismatchError if the given members were never the cluster's members.
+    Raise StoreMismatchError if the node has already participated and the given members were never the cluster's
+    members.
     """
     given = first_members(members)
     for name, store in stores.items():
@@ -109,7 +110,7 @@ def latest_members(node: str, stores: Mapping[str, Storage], known: Membership) 
 def _claim_member_id(node: str, acceptor: Storage, facts: StoreFacts, members: Membership) -> None:
     """Raise NotAMemberError if this store does not belong to a member.
 
-    If the node's name has rejoined, record its member id.
+    If a node has rejoined under this name, record in the store which member id is its own.
     """
     objection = objection_to_voting(node, facts, members)
     if objection:

@@ -43,7 +43,7 @@ class ScrubDriver:
         self._collect(LOG, self._scrubber.step() if timer == SCRUB else self._repair.expired())
 
     def receive(self, source: str, message: RepairMessage) -> None:
-        """Reply to a request for a copy of a row if it is for this kind of store, or accept a copy."""
+        """Accept a copy of a row, or reply to a request for a copy. Ignore requests for the other kind of store."""
         match message:
             case AskCopy():
                 asked_store = "acceptor" if message.wants_vote else "log"

@@ -58,23 +58,24 @@ class Transport(Protocol):
 
         Returns once the subscription is active. If the server does not respond, it returns earlier, and the
         subscription becomes active later. Raises TransportError if every reachable server rejects it (an ACL), and
-        TransportClosedError after close(). A server without patterns rejects every prefix except those that folding.py
-        supports, and delivers those channels only to subscribers of the prefix.
+        TransportClosedError after close(). On a server without PSUBSCRIBE, only the prefixes that folding.py supports
+        are accepted. A channel with such a prefix then reaches only subscribers of the prefix, not subscribers of its
+        full name.
         """
         ...
 
     def publish(self, channel: str, payload: bytes) -> None:
         """Publish a payload without waiting for any receiver or server.
 
-        Raises TransportDownError, TransportClosedError or PayloadTooLargeError if it was not published, plain
-        TransportError if it may have been.
+        Raises TransportDownError, TransportClosedError or PayloadTooLargeError if the payload was not published. Raises
+        a plain TransportError if the payload might have been published.
         """
         ...
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
-        """Publish several payloads, each on its channel, in this order and as cheaply as one.
+        """Publish several payloads in order, each on its own channel, at about the cost of a single publish.
 
-        Some may arrive and others not.
+        The batch is not atomic, so some payloads might arrive while others are lost.
 
         A payload that is too large does not stop the others. Raises the errors of publish() if they apply to any
         payload.

@@ -77,7 +77,7 @@ class Login:
     """The rotating credentials of one server. This class is thread-safe."""
 
     def __init__(self, name: str, fetch: Callable[[], Any], *, is_cheap: bool = False) -> None:
-        """`is_cheap` is for a file, which needs no rate limit, and whose content changes only on purpose."""
+        """Set `is_cheap` if the source is a file. A file needs no rate limit, and changes only when it is edited."""
         self.name = name
         self._fetch = fetch
         self._is_cheap = is_cheap
@@ -96,9 +96,10 @@ class Login:
         self._retry_at = -math.inf  # No fetch starts before this time, even if it is urgent.
 
     def get(self, refused: Credentials | None = None) -> Credentials:
-        """Return the credentials for a new connection, fetching new ones if the server has `refused` the last.
+        """Return the credentials for a new connection.
 
-        Raises the source's error.
+        `refused` holds the credentials that the server has just rejected, if any, so that new ones are fetched. Raises
+        the source's error.
         """
         with self._changed:
             is_urgent = self._cached in (None, refused)  # There are no credentials that the connection could try.
@@ -127,12 +128,15 @@ class Login:
     def rest(self) -> None:
         """Rate-limit fetches after a failed connection attempt.
 
-        Further attempts follow quickly, and a command must not run for each.
+        Further attempts follow quickly, and must not each run the credentials command.
         """
         self._rest_until = max(self._rest_until, self._fetch_started_at + _REST_SECONDS)
 
     def supersedes(self, used: object, age_seconds: float) -> bool:
-        """Return whether to replace connections of this age and credentials before the server closes them."""
+        """Return whether a connection should be replaced with newer credentials before the server closes it.
+
+        `used` holds the connection's credentials, and `age_seconds` is its age.
+        """
         is_refresh_due = self._is_cheap or time.monotonic() >= self._fetch_started_at + _REFRESH_SECONDS
         answer = self.get() if is_refresh_due else self._cached
         if answer == used:
@@ -290,7 +294,10 @@ def _collector(pipe: int, output: bytearray) -> Callable[[], None]:
 
 
 def _end_group(child: subprocess.Popen[bytes], parent: int) -> None:
-    """Kill a command and its process group. Does nothing in a fork of the parent."""
+    """Kill a command and its process group.
+
+    Do nothing if this process is a fork of the one that started the command.
+    """
     if os.getpid() == parent:
         with suppress(OSError):
             if hasattr(os, "killpg"):

@@ -37,8 +37,8 @@ class PubSub(Protocol):
 
     A channel name has about 30 characters, plus the names of the cluster and of two nodes or clients, or a reply name.
 
-    redpaxos filters deliveries by channel, serialises calls and wraps errors. It does none of this for a transport with
-    a `publish_together` method, which must implement the whole interface in transport/base.py itself.
+    redpaxos filters deliveries by channel, serialises calls and wraps errors. It does none of this if the transport has
+    a `publish_together` method. Such a transport must implement the whole interface in transport/base.py itself.
 
     docs/transports.md has an example, and the tests that it should pass.
     """
@@ -69,7 +69,7 @@ class IncompleteTransportError(TransportUrlError):
 
 
 def completed(transport: PubSub) -> Transport:
-    """Adapt a transport to the full interface. One that has `publish_together` is returned unchanged.
+    """Adapt a transport to the full interface. A transport that has `publish_together` is returned unchanged.
 
     Raises IncompleteTransportError.
     """
@@ -199,11 +199,11 @@ class _Completed:
 
 @contextmanager
 def _delivering_afterwards() -> Iterator[deque[Callable[[], None]]]:
-    """Yield this thread's queue of deliveries, which the outermost block runs on exit.
+    """Yield this thread's queue of deliveries. The queue is drained when the outermost of these blocks exits.
 
-    A PubSub may deliver inside publish(), even for other PubSubs. If the subscriber ran there and published, it would
-    hold the locks of one transport while waiting for those of another, and could deadlock with a thread doing the
-    reverse.
+    A PubSub can deliver inside publish(), even on behalf of other PubSubs. If a subscriber ran there and published, its
+    thread would hold the locks of one transport while waiting for those of another. That could deadlock with a thread
+    that takes the locks in the opposite order.
     """
     due = getattr(_thread, "due", None)
     if due is not None:

@@ -1,16 +1,16 @@
 """Reach subscribers that cannot use PSUBSCRIBE, by *folding*: moving the sender's name from the channel to the payload.
 
-Such a subscriber subscribes to the channel `…:TARGET:from:` instead of the pattern `…:TARGET:from:*`. A payload for
-`…:TARGET:from:SENDER` is published there as `SENDER`, a line feed and the payload. Every receiver unfolds it, so
-folding is invisible to the transport's users.
+Such a subscriber subscribes to the *folded channel* `…:TARGET:from:` instead of the pattern `…:TARGET:from:*`. A
+payload for `…:TARGET:from:SENDER` is published on the folded channel as `SENDER`, a line feed and the payload. Every
+receiver reverses this, so folding is invisible to the transport's users.
 
-Each connection decides independently, so the command may be missing on only some of a cluster's servers. If only some
-users of a server lack it, the others also publish a folded copy for them. They discover such a client from its
-requests, and such a node from the announcement sent with its heartbeats, so a new process may need half a second to
-reach it. Callers pass in the time.
+Each connection decides independently whether to fold, so a cluster can mix servers with and without PSUBSCRIBE. If only
+some users of a server lack the command, the other users also publish a folded copy for them. Publishers discover a
+client that needs folding from its requests, and a node that needs folding from the announcement sent with its
+heartbeats. A new process can therefore need half a second to reach such a node. Callers pass in the time.
 
-The pattern also matches the folded channel. This grants publishers no new permission: an ACL that restricts a user to
-one sender rejects the channel.
+The pattern also matches the folded channel. This grants publishers no new permission, because an ACL that restricts a
+user to one sender name also rejects the folded channel.
 """
 
 import re
@@ -32,7 +32,7 @@ _PUBLISH = re.compile(rb"\*3\r\n\$7\r\nPUBLISH\r\n\$\d+\r\n(%b%b)([^\r\n]+)\r\n\
 
 
 def is_folded(channel: bytes) -> bool:
-    """Return whether the payloads of this channel begin with their sender."""
+    """Return whether this is a folded channel, on which each payload begins with its sender's name."""
     return _FOLDED.fullmatch(channel) is not None
 
 
@@ -48,11 +48,14 @@ class Folding:
 
     @property
     def announcement(self) -> bytes:
-        """This node's folded channels, if any, which it announces so that others can reach it before it sends."""
+        """This node's folded channels, if any.
+
+        The node announces them so that others can reach it before it has sent them anything.
+        """
         return b" ".join(self._own)
 
     def do_without_patterns(self) -> None:
-        """Fold everything from now on."""
+        """Stop using PSUBSCRIBE, and fold all subscriptions and publishes from now on."""
         self.lacks_patterns = True
         self.is_needed = True
 
@@ -69,7 +72,7 @@ class Folding:
         return channel
 
     def fold(self, commands: Iterable[bytes]) -> Iterator[bytes]:
-        """Yield the PUBLISH commands to send in place of these."""
+        """Yield the PUBLISH commands to send in place of these: the original, a folded copy, or both."""
         for command in commands:
             head = _PUBLISH.match(command)
             if head is None:  # Its channel has no folded form.
@@ -118,7 +121,7 @@ class Folding:
             self.is_needed = True
 
     def forget_silent(self, now: float) -> None:
-        """Stop publishing copies for subscribers that have gone silent."""
+        """Stop publishing folded copies for subscribers that have gone silent."""
         self._seen_at = {
             channel: seen_at for channel, seen_at in self._seen_at.items() if seen_at > now - FORGET_SECONDS
         }

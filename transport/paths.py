@@ -2,13 +2,14 @@
 
 Callers pass in the time, so the simulator can run this too.
 
-The channel name `…:TARGET:from:SENDER` shows through which servers a sender's payloads arrive. No other information
-is exchanged, so a peer with a single server interoperates.
+The channel name `…:TARGET:from:SENDER` shows through which servers a sender's payloads arrive. No other information is
+exchanged, so this also works with a peer that uses a single server.
 
-- A payload is sent through the first server that recently delivered from its target, or through all if there is none.
+- A payload is sent through the first server on which its target was recently heard. If there is no such server, the
+  payload is sent through all servers.
 - Every PROBE_SECONDS, one payload of a channel, the probe, is also sent through the other servers. This shows
   receivers which servers work, and which are slow.
-- If a channel moves off its server, its most recent payloads are resent through the others.
+- If a channel stops using a server, the channel's most recent payloads are resent through the other servers.
 - Payloads for everyone, and those on channels of any other form, are always sent through all servers.
 """
 
@@ -181,8 +182,8 @@ class Paths:
     def _probe(self, route: _Route, now: float) -> Servers:
         """Choose a route's servers again, and return the servers for its probe.
 
-        A server on which the peer is silent gets only one probe per AVOID_SECONDS. With more, the peer would keep using
-        a server that drops what it sends.
+        A server on which the peer is silent gets only one probe per AVOID_SECONDS. If it got more, the peer would keep
+        using that server, although the server drops the peer's payloads.
         """
         route.probe_at = now + PROBE_SECONDS
         route.servers, servers = self._choose(route.target, now)
@@ -197,10 +198,10 @@ class Paths:
         return tuple(server for server in servers if server in route.servers or peer.seen_at[server] > since)
 
     def _choose(self, target: str, now: float) -> tuple[Servers, Servers]:
-        """Return the servers for a target's payloads, and those for its probes.
+        """Return the servers for a target's payloads, and the servers for its probes.
 
-        A slow server gets no probes. The peer then stops receiving from this transport there, and moves off that server
-        too. The peer has no other way to learn that its own payloads are late.
+        A slow server gets no probes. The peer then no longer hears from this transport on that server, and stops using
+        the server too. The peer has no other way to learn that its own payloads are late.
         """
         if target in _AUDIENCES:
             peers = [node for node in list(self._nodes.values()) if max(node.seen_at) > now - FORGET_SECONDS]

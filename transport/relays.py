@@ -1,8 +1,8 @@
 """Track which servers forward published messages to each other. Such a pair of servers is a *relay*.
 
-The nodes of a Redis Cluster are relays, and so is a primary with a replica. On a channel that names no sender, equal
-payloads are distinct messages, unless they arrive through different servers of a relay. A transport detects relays with
-its own heartbeats. Callers pass in the time.
+Any two nodes of a Redis Cluster form a relay, and so do a primary and its replica. On a channel that names no sender,
+equal payloads are distinct messages, unless they arrive through different servers of a relay. A transport detects
+relays with its own heartbeats. Callers pass in the time.
 """
 
 from collections import Counter
@@ -48,7 +48,7 @@ class Relays:
         self._update()
 
     def is_new(self, server: int, channel: str, payload: bytes, now: float) -> bool:
-        """Return False if a payload is a duplicate of one that a related server has delivered."""
+        """Return False if another server has already delivered this payload, and relays connect the two servers."""
         if server not in self._related:
             return True  # No other server forwards payloads to or from this one.
         seconds = now - self._expected_since
@@ -73,7 +73,11 @@ class Relays:
         return [payload for payload in payloads if self.is_new(server, channel, payload, now)]
 
     def _update(self) -> None:
-        """Drop dead relays, group related servers, and omit from `announcing` those that a healthy relay reaches."""
+        """Drop dead relays, and group the servers that relays connect.
+
+        Then recompute `announcing`, the servers that together reach all subscribers. A server is omitted if a healthy
+        relay forwards to it from a server that is included.
+        """
         self._missed = {pair: count for pair, count in self._missed.items() if count < _FORGET_COUNT}
         self._related = {}
         for source, target in self._missed:

@@ -17,7 +17,8 @@ class SharedTransport:
     def __init__(self, transport: Transport, subscribe: Callable[[str, Deliver], None] | None = None) -> None:
         """Share a transport.
 
-        Give `subscribe` if only the polling thread may call the transport's own subscribe(). Endpoints call it instead.
+        If only the polling thread may call the transport's own subscribe(), pass a replacement as `subscribe`. The
+        endpoints then call that replacement.
         """
         self.transport = transport
         self._subscribe = subscribe or transport.subscribe

@@ -14,8 +14,8 @@ A message reaches a role on one of four paths:
    arrived alone is handled immediately, without the queue and the cycle.
 3. An inline cycle (`Entrance.hand_over`), on the PROPOSER's thread. The proposer has published a proposal and would
    otherwise be idle, so it runs one cycle of the local acceptor. The vote returns through the proposer's mailbox.
-4. An inline vote (`Entrance.vote_inline`), on the PROPOSER's thread. The proposer's fast path calls the acceptor's, and
-   receives the vote as the return value.
+4. An inline vote (`Entrance.vote_inline`), on the PROPOSER's thread. The proposer's fast path calls the acceptor's fast
+   path, which returns the vote.
 
 With large proposals or a slow disk, the acceptor's own thread votes. `decrees` and `known_senders` only save work on
 these paths, and do not affect which thread runs.

@@ -60,7 +60,10 @@ class AcceptorFastPath(FastPath):
         self._takes_part_in_log = not self._admission.keeps_out_of(LOG)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> tuple[str, Envelope] | None:
-        """Vote in the only slot in flight, write, and reply. Return the reply, or None if a cycle is needed."""
+        """Vote on a proposal if its slot is the only one in flight, write the vote, and reply.
+
+        Return the reply, or None if the message needs a cycle.
+        """
         if type(message) is not Accept:
             return None
         if message.slot != message.chosen_through:
@@ -81,9 +84,9 @@ class AcceptorFastPath(FastPath):
         return answer
 
     def vote_inline(self, channel: str, envelope: Envelope) -> tuple[str, Envelope] | None:
-        """Vote for this node's single proposal on the proposer's thread. Return the reply, or None if it did not vote.
+        """Vote for this node's single proposal on the proposer's thread. Return the reply, or None to decline.
 
-        The context's time is set when the vote starts, so its difference from the clock is the duration of the vote.
+        take() sets the context's time when the vote starts, so the time elapsed since then is the duration of the vote.
         """
         if self.write_milliseconds > _INLINE_MILLISECONDS:
             return None
@@ -93,7 +96,7 @@ class AcceptorFastPath(FastPath):
         return answer
 
     def run_inline(self, channel: str, payload: bytes) -> bool:
-        """Run a cycle for one frame on the proposer's thread. Do nothing and return False if it might be slow."""
+        """Run a cycle for one frame on the proposer's thread. If the cycle might be slow, just return False."""
         # The first call is declined, because no write has been timed yet. It only enables timing.
         self.is_timing = True
         if self.write_milliseconds > _INLINE_MILLISECONDS or len(payload) > _INLINE_BYTES:

@@ -43,7 +43,7 @@ def answer_as_acceptor(
 
 
 def answer_as_learner(storage: Storage, group: str, source: str, message: Message) -> Effects | None:
-    """Return the records to write for a decree's decision, or None if the decree needs roles."""
+    """Return the records to write for a decree's decision, or None if the decree's roles must handle the message."""
     # A membership change needs roles, because the node must be notified and restart.
     if not isinstance(message, Decided) or decides_members(group):
         return None

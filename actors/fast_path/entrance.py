@@ -22,17 +22,20 @@ class Entrance:
         self.inline_vote: InlineVote | None = None
 
     def offer(self, channel: str, payload: bytes) -> None:
-        """Handle a payload on the fast path. Queue it if the actor is busy, has earlier work, or declines."""
+        """Handle a payload on the fast path. Queue the payload if the actor is busy, has earlier work, or declines."""
         if not self._enter(self.fast_path, channel, payload):
             self._mailbox.deliver(channel, payload)
 
     def hand_over(self, channel: str, payload: bytes) -> None:
-        """Handle a payload in an inline cycle. Queue it if the actor is busy, has earlier work, or declines."""
+        """Handle a payload in an inline cycle.
+
+        Queue the payload if the actor is busy, has earlier work, or declines.
+        """
         if not self._enter(self.inline_cycle, channel, payload):
             self._mailbox.deliver(channel, payload)
 
     def vote_inline(self, channel: str, envelope: Envelope) -> tuple[str, Envelope] | None:
-        """Let the acceptor vote on its own node's proposal. Return the reply, or None if it did nothing."""
+        """Let the acceptor vote on its own node's proposal. Return the reply, or None if the acceptor did not vote."""
         return self._enter(self.inline_vote, channel, envelope)
 
     def close(self) -> None:
@@ -44,7 +47,7 @@ class Entrance:
         self._mailbox.is_due = True
 
     def _enter(self, handler: Callable[[str, Frame], Answer] | None, channel: str, frame: Frame) -> Answer | None:
-        """Run a handler of the idle actor on this thread. Return its result, or None if it cannot run."""
+        """Run a handler of the idle actor on this thread. Return the result, or None if the handler cannot run."""
         mailbox = self._mailbox
         if handler is None or not mailbox.running.acquire(False):
             return None

@@ -14,7 +14,7 @@ _FRAME_BYTES = 4000
 
 
 class FastPath:
-    """Decodes a payload that arrived alone, and passes its only message to a subclass."""
+    """Decodes a payload that arrived alone, and passes the payload's only message to a subclass."""
 
     def __init__(self, wiring: Wiring, known_senders: KnownSenders, outbox: Outbox, timers: Timers) -> None:
         self._wiring = wiring
@@ -27,7 +27,8 @@ class FastPath:
     def offer(self, channel: str, payload: bytes) -> object:
         """Offer a payload that arrived alone to the fast path. Return a truthy value if it was handled.
 
-        The fast path accepts only a published proposal, or a small frame from a known sender with one log message.
+        The fast path accepts two kinds of payload: a published proposal, and a small frame that has a single log
+        message and comes from a known sender.
         """
         if len(payload) > _FRAME_BYTES:
             return False

@@ -41,15 +41,15 @@ class KnownSenders(dict[str, _KnownSender]):
         self.passed_counts: Counter[str] = Counter()
 
     def add(self, channel: str, envelope: Envelope, seen: Seen, witness: Witness | None) -> None:
-        """Record that this frame passed every check, and that any frame with the same header would."""
+        """Record that this frame passed every check, and that another frame with the same header would pass too."""
         if len(self) >= _CHANNEL_COUNT:
             self.clear()
         self[channel] = _KnownSender(_header_of(envelope), seen, witness)
 
     def lets_pass(self, channel: str, envelope: Envelope) -> bool:
-        """Return whether the frame follows a fully checked one.
+        """Return whether the frame can skip the checks, because it directly follows a frame that passed them.
 
-        If so, record its sequence number and write position.
+        If so, record the frame's sequence number and write position.
         """
         sender = self.get(channel)
         if sender is None or _header_of(envelope) != sender.header:

@@ -1,4 +1,4 @@
-"""Queue requests for new decrees while many are open. More concurrency would only slow all of them down."""
+"""Queue requests for new decrees while many decrees are open. More concurrency would only slow every decree down."""
 
 from collections import OrderedDict
 
@@ -49,7 +49,7 @@ def _size_bytes(message: DecreeRequest) -> int:
 
 
 def _commands(message: DecreeRequest) -> tuple[Command, ...]:
-    """Return the values that a request proposes; empty if it only queries the decision."""
+    """Return the commands that a request proposes. The tuple is empty if the request only queries the decision."""
     match message:
         case Submit():
             return message.commands

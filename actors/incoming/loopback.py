@@ -1,7 +1,7 @@
 """Detect that an actor receives messages from other nodes, but not its own.
 
-If a Redis ACL forbids a node to publish, no message reports it. The node would receive from all others, reach none, and
-wait forever. So each actor sends a message to itself, and waits for it to arrive.
+If a Redis ACL forbids a node to publish, the node gets no error. It would receive from all other nodes, reach none of
+them, and wait forever. So each actor sends a *loopback message* to itself, and waits for that message to arrive.
 """
 
 from collections.abc import Callable

@@ -23,7 +23,7 @@ class Rejections:
     def refuse(self, kind: str, sender: str, reason: str, *, quietly: bool = False) -> None:
         """Count a rejected message, and log it once per sender and kind.
 
-        With `quietly` it is only counted, which suits a transient cause.
+        With `quietly`, the message is counted but not logged. Use that for transient causes.
         """
         self.refused[kind] += 1
         if not quietly:

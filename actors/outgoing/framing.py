@@ -31,7 +31,10 @@ def in_frames(messages: Sequence[GroupMessage]) -> Iterator[tuple[GroupMessage, 
 
 
 def merge_accepted(messages: Iterable[GroupMessage]) -> list[GroupMessage]:
-    """Merge acknowledgements of consecutive slots of one group and ballot into one range. The order stays the same."""
+    """Merge acknowledgements into one range if they have the same group and ballot, and consecutive slots.
+
+    The order of the messages is preserved.
+    """
     merged: list[GroupMessage] = []
     for group_message in messages:
         joined = _join(merged[-1], group_message) if merged else None

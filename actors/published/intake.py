@@ -1,8 +1,8 @@
 """Parse requests from the JSON channel `propose`, and pass them to a proposer's roles as capacity allows.
 
 All proposers receive each request. The leader proposes it and replies; while no leader is known, every node replies.
-Followers keep a proposal in case the leader fails. Any node that drops a proposal with an id publishes a rejection for
-that id, because it may be the only node that received the proposal.
+Followers keep a proposal in case the leader fails. If a node drops a proposal that has an id, the node publishes a
+rejection for that id, because it might be the only node that received the proposal.
 """
 
 from collections import deque
@@ -90,7 +90,7 @@ class JsonIntake:
         return JsonCommands((request.command,), (request.reply,))
 
     def begin_cycle(self) -> None:
-        """Handle one cycle's share of the proposals, rejections and reads."""
+        """Handle one cycle's share of the queued proposals, rejections and reads."""
         queue = self._queue
         if queue.arrived_count - self._arrived_count >= _BURST_COUNT:
             time = self._context.time
@@ -126,7 +126,7 @@ class JsonIntake:
                 )
 
     def open_decrees(self, has_room: Callable[[], bool]) -> None:
-        """Pass queued requests to their decrees while the limit on open decrees allows."""
+        """Pass queued requests to their decrees, until the limit on open decrees is reached."""
         # The leader may have changed while a request was queued.
         is_leader = self._commands.leader == self._node
         answers = self._commands.answers_json_channels()
@@ -138,7 +138,10 @@ class JsonIntake:
         self._wiring.mailbox.wake()
 
     def end_cycle(self) -> None:
-        """Schedule another cycle if work remains, since no new message may trigger one, and log any overload."""
+        """Log any overload, and schedule another cycle if work remains.
+
+        Otherwise the remaining work would wait for a new message, which might never arrive.
+        """
         queue = self._queue
         queue.is_urgent = self._commands.leader in ("", self._node)
         if queue.refused or queue.reads or (queue.proposals and self._has_room()):
@@ -158,7 +161,7 @@ class JsonIntake:
         return not isinstance(self._proposer.phase, Leading) or self._commands.json_room() > 0
 
     def _handle(self, payloads: Sequence[bytes], stale_count: int, *, answers: bool) -> None:
-        """Parse and dispatch requests. The first `stale_count` may have been chosen under another leader."""
+        """Parse and dispatch requests. Another leader might already have committed the first `stale_count` of them."""
         release = self._context.releases.cluster
         value_bytes = self._context.settings.value_bytes
         plain = json_channels.parse_plain(payloads, value_bytes, release) if payloads else None

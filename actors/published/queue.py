@@ -120,8 +120,9 @@ class JsonQueue:
     def take_proposals(self, term: Ballot | None, room_count: int) -> tuple[list[bytes], int]:
         """Return the oldest proposals, and how many at the start of that list are stale.
 
-        `term` is the ballot at which this node leads, or None. A leader takes at most `room_count`. A proposal is stale
-        if another leader may have committed it while it was queued here. Only an id could reveal that.
+        `term` is the ballot at which this node leads, or None. A leader takes at most `room_count` proposals. A
+        proposal is *stale* if another leader might have committed it while it was queued here. Such a duplicate can be
+        detected only if the proposal has an id.
         """
         if term is None or term != self._term:
             self._stale_count = self._left_count
@@ -144,7 +145,10 @@ class JsonQueue:
         return taken, dropped_count
 
     def take_refused(self) -> tuple[list[Address], int]:
-        """Return the oldest rejected proposals, and the count of further ones whose addresses did not fit."""
+        """Return the reply addresses of the oldest rejected proposals, and a count of other rejected proposals.
+
+        The count covers the proposals whose addresses did not fit into the queue.
+        """
         addresses = [self.refused.popleft() for _ in range(min(len(self.refused), _REFUSAL_CYCLE_COUNT))]
         self._reported_bytes += sum(map(_address_bytes, addresses))
         unnamed_count = self._unnamed_count - self._reported_unnamed_count

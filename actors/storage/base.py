@@ -101,9 +101,9 @@ class Storage(StoreReader, Protocol):
     def write(self, records: Sequence[Record], *, sync: bool) -> None:
         """Apply all records or none.
 
-        With `sync`, they are on disk when this returns. Without it, they are on disk after the next synced write; a
-        power failure before that may lose them, the last ones first. After a StorageError, they may or may not be on
-        disk.
+        With `sync`, the records are on disk when this method returns. Without `sync`, they are on disk after the next
+        synced write. A power failure before that write can lose them, the last ones first. After a StorageError, it is
+        unknown whether they are on disk.
 
         - Promised, Voted and Marked replace the earlier record.
         - KnownChosen, RoundUsed and Truncated never decrease.
@@ -123,12 +123,15 @@ R = TypeVar("R", Learned, Voted)
 
 
 def first_page(records: Iterable[R], limit_bytes: int) -> list[R]:
-    """Return the first records that fit the limit, but at least one if any exist. Read at most one extra record."""
+    """Return as many leading records as fit the limit, but at least one if any exist.
+
+    At most one record beyond the page is read.
+    """
     return list(next(in_pages(records, lambda record: len(record.value) + RECORD_BYTES, limit_bytes), ()))
 
 
 def until_damaged(records: Iterable[Learned]) -> Iterator[Learned]:
-    """Yield the records before the first damaged one. Raise DamagedValueError if there are none."""
+    """Yield the records before the first damaged one. Raise DamagedValueError if the very first record is damaged."""
     is_first = True
     try:
         for record in records:

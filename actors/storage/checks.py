@@ -1,9 +1,9 @@
 """Check the rows of a database: when it is opened, when the log is read, and in the background.
 
-Opening reads everything but the *retained log*, the learned slots below the log's truncation, and compares it with the
-sums of actors/storage/totals.py. The retained log is checked when it is read: the tables `learned` and `revision` both
-have a row for each slot with entries, so a stale page in one is detected through the other. The background check does
-both.
+The *retained log* consists of the learned slots below the log's truncation point. Opening a database reads all other
+rows, and compares them with the sums of actors/storage/totals.py. The retained log is checked when it is read. The
+tables `learned` and `revision` both have a row for each slot with entries, so each table reveals a stale page in the
+other. The background check compares the sums and also checks the retained log.
 
 A damaged copy of a chosen value is reported. Any other damage raises StoreDamagedError.
 """
@@ -47,7 +47,7 @@ class Checks:
         return damaged(self._path, f"a row of {table} with a wrong checksum", "the row that was written")
 
     def damage_in(self, table: str, row: Row, chosen_through: int = 0) -> Damage:
-        """Return which chosen value a damaged row holds. Raise StoreDamagedError if it holds anything else.
+        """Identify the chosen value that a damaged row holds. Raise StoreDamagedError if the row holds anything else.
 
         Slots below `chosen_through` are chosen, even if the database has not recorded that yet.
         """
@@ -79,7 +79,10 @@ class Checks:
             raise damaged(self._path, problems[0].splitlines()[-1], "a valid SQLite database")
 
     def scan(self, table: str, sums: dict[str, int], *, is_complete: bool) -> Iterator[Row]:
-        """Yield a table's rows unchecked, with or without the retained log. Then store their sum in `sums`."""
+        """Yield a table's rows without checking them, then store their sum in `sums`.
+
+        The retained log is included only if `is_complete` is set.
+        """
         total = 0
         for condition in _NOT_RETAINED if table == "learned" and not is_complete else ("1",):
             for row in self._connection.execute(f"SELECT *, {term(table)} FROM {table} WHERE {condition}"):
@@ -98,7 +101,10 @@ class Checks:
         return int(self._connection.execute(f"SELECT coalesce(sum({term(table)}), 0) FROM {table}").fetchone()[0])
 
     def require_whole(self, table: str) -> None:
-        """Raise StoreDamagedError unless a table has exactly the written rows. Their content is checked on read."""
+        """Raise StoreDamagedError unless a table has exactly the rows that were written to it.
+
+        The content of a row is checked later, when the row is read.
+        """
         self.require_sums({table: self.sum_of(table)}, parse(self._totals.text()))
 
     def removed_slot_sum(self) -> int:
@@ -129,7 +135,10 @@ class Checks:
             raise self._stale("revision")
 
     def require_last_before(self, slot: int, revision: int) -> None:
-        """Raise StoreDamagedError if the log's next slot starts at or before this revision but is not in `revision`."""
+        """Raise StoreDamagedError if the table `revision` lacks a later slot that starts at or before this revision.
+
+        Only the first learned slot after `slot` is examined.
+        """
         row = self._connection.execute(schema.READ_LEARNED + " LIMIT 1", (LOG, slot + 1)).fetchone()
         if row is not None and schema.is_intact("learned", row) and row[5] and row[4] <= revision:
             raise self._stale("revision")
@@ -141,9 +150,10 @@ class Checks:
             raise damaged(self._path, f"revision {place[1]} of {LOG} without its slot", f"slot {place[2]}")
 
     def require_next(self, row: Row, first_slot: int, revision: int | None) -> None:
-        """Raise StoreDamagedError unless this log row can be the first one at or after `first_slot`.
+        """Raise StoreDamagedError unless this row can be the log's first row at or after `first_slot`.
 
-        `revision` is where the previous row ended, if known. Truncation and retention also leave gaps.
+        `revision` is where the previous row ended, if known. A gap between slots is not always damage, because
+        truncation and retention also leave gaps.
         """
         _, slot, _, _, first_revision, _, _, _ = row
         if type(slot) is not int or slot < first_slot:

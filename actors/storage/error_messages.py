@@ -27,7 +27,7 @@ def damaged(path: Path, found: str, expected: str, advice: str = _NODE_IS_LOST) 
 
 
 def incomplete(path: Path, found: str, expected: str) -> StoreDamagedError:
-    """Return the error for a store with a missing file, which may have been left behind when its directory moved."""
+    """Return the error for a store that lacks a file. The file might have been left behind when the store was moved."""
     advice = f"if the directory was moved, move all its files; if they are gone, {_NODE_IS_LOST}"
     return damaged(path, found, expected, advice)
 

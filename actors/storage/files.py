@@ -54,7 +54,7 @@ class HeldFiles:
     def check(self) -> None:
         """Raise StoreDamagedError if a file was deleted, moved or replaced.
 
-        Every vote waits for this, so only the directory is examined as long as it is unchanged.
+        Every vote waits for this check, so the individual files are examined only if the directory has changed.
         """
         try:
             if _version(os.stat(self._directory)) == self._checked_version:
@@ -119,7 +119,10 @@ class SyncTimes:
         self._new.clear()
 
     def report(self) -> dict[str, Any]:
-        """Return the histogram, and the last minute's approximate median and maximum, or 0 if it had no sync."""
+        """Return the histogram, and the approximate median and maximum of the last minute.
+
+        Both are 0 if there was no sync in that minute.
+        """
         self._count_new()
         since = time.monotonic() - _RECENT_SECONDS
         recent = sorted(seconds for at, seconds in self._recent if at > since) or [0.0]
@@ -152,7 +155,7 @@ def sync_content(descriptor: int) -> None:
 def cache_in_small_pages(descriptor: int, size: int) -> None:
     """Load a synced file into the page cache as individual pages, if the system supports that.
 
-    Linux caches a file that was written or read in one call in chunks of several megabytes. Each small write and sync
+    If a file is written or read in one call, Linux caches it in chunks of several megabytes. Each small write and sync
     then has to traverse a whole chunk.
     """
     if hasattr(os, "posix_fadvise"):
@@ -189,9 +192,9 @@ def move_durably(source: Path, target: Path) -> None:
 
 
 def private(path: Path) -> Path:
-    """Create a file that only its owner can read, unless it exists, and return the path.
+    """Create a file that only its owner can read, unless the file exists. Return the path.
 
-    SQLite gives its log the mode of the database.
+    SQLite gives its write-ahead log the same permissions as the database.
     """
     path.touch(0o600)
     return path

@@ -150,7 +150,7 @@ class IdFile:
         return map(self._bucket, range(self.bucket_count))
 
     def check(self, first_number: int, count: int) -> None:
-        """Raise IdFileDamagedError if any of `count` buckets from `first_number` on, or its summary, is damaged."""
+        """Verify `count` buckets and their summaries, from `first_number` on. Raise IdFileDamagedError on damage."""
         self._check_size()
         for number in range(first_number, min(first_number + count, self.bucket_count)):
             self._bucket(number)
@@ -223,7 +223,10 @@ def _distribute_table(table: IdTable, bits: int) -> list[bytes]:
 
 
 def _distribute(buckets: Iterable[bytes], common_bits: int, bits: int) -> list[bytes]:
-    """Sort items whose keys share `common_bits` leading bits into buckets by `bits` leading bits. Keep their order."""
+    """Sort items into buckets by the first `bits` bits of their keys, and preserve their order.
+
+    All keys must share their first `common_bits` bits.
+    """
     parts = [b""] * (1 << (bits - common_bits))
     mask = len(parts) - 1
     shift = _KEY_BITS - bits
@@ -242,7 +245,7 @@ def _with_checksum(content: bytes, seed: int = 0) -> bytes:
 
 
 def _summary_of(bucket: bytes) -> bytes:
-    """Return a one-byte flag for whether the bucket has more tags than fit, followed by its tags."""
+    """Return a bucket's summary: a one-byte overflow flag, then one byte of each digest if all of them fit."""
     tags = bucket[_TAG_OFFSET :: ITEM.size]
     return (b"\0" + tags if len(tags) <= _TAG_COUNT else b"\1").ljust(1 + _TAG_COUNT, b"\0")
 

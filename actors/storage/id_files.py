@@ -2,7 +2,7 @@
 
 The files cover consecutive ranges of revisions. A table of new ids is merged with the newest files, so that each file
 is several times as large as the next, and a lookup searches only a few. A file is deleted when all its ids have
-expired, and rewritten when half of its range has.
+expired, and rewritten when half of its range has expired.
 
 The files are derived from the database, and there is no manifest to keep consistent. When the store is opened, it uses
 the files that match the database and leave no gap, and deletes the rest. A crash at any point therefore only makes the
@@ -26,7 +26,8 @@ _SIZE_RATIO = 4
 class IdFiles:
     """The id files of the store at `path`. Only the store's owner may call the methods.
 
-    The background thread runs one job at a time. It modifies nothing that the owner reads: advance() adopts its result.
+    The background thread runs one job at a time. A job modifies nothing that the owner reads. Its result takes effect
+    when the owner calls advance().
     """
 
     def __init__(self, path: Path) -> None:
@@ -78,9 +79,9 @@ class IdFiles:
         return sum(file.size for file in self._files)
 
     def advance(self, first_id_revision: int) -> bool:
-        """Adopt a finished job or raise its error, and start dropping expired ids.
+        """Apply the result of a finished job or raise its error, and start dropping expired ids.
 
-        Return whether the thread is idle.
+        Return whether the background thread is idle.
         """
         files = self._files
         if self._job is not None:
@@ -112,7 +113,10 @@ class IdFiles:
         self._job = self._worker.submit(self._merge, kept, merged, [], coverage)
 
     def check_next(self, limit_bytes: int) -> bool:
-        """Check about `limit_bytes` more. Return whether a pass is complete, or raise IdFileDamagedError."""
+        """Check the next `limit_bytes` or so of the files, and return whether that completes a pass.
+
+        Raise IdFileDamagedError if a file is damaged.
+        """
         if not self._unchecked:
             self._unchecked = self._files.copy()
         if not self._unchecked:

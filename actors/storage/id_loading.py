@@ -57,7 +57,10 @@ def load_ids(database: Database) -> None:
 
 
 def _executed_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
-    """Yield the ids from before SLOT_IDS_RELEASE that the files lack. If files exist, they cover all such log ids."""
+    """Yield the ids that were stored before SLOT_IDS_RELEASE and are not in an id file.
+
+    If any id file exists, the files cover all such ids of the log.
+    """
     rows = database.read("executed", "SELECT * FROM executed")
     if last_slot is None:
         yield from rows
@@ -98,7 +101,8 @@ def _ids_in(database: Database, row: Row) -> Pairs | None:
 def _require_expired(database: Database, slot: int) -> None:
     """Raise StoreDamagedError unless all ids of this slot of the log have expired.
 
-    A repair needs a running node, which cannot execute a command without the ids.
+    The slot cannot be repaired instead. A repair needs a running node, and a node cannot execute commands without the
+    ids.
     """
     first_id_revision = database.ids.horizon(LOG).first_id_revision
     place = next(database.read("revision", schema.READ_REVISION, LOG, first_id_revision), None)

@@ -89,7 +89,7 @@ class IdTable:
         return number if number < len(self.buckets) else number & (self._mask >> 1)
 
     def _split(self) -> None:
-        """Add a bucket by splitting the bucket that has the same number without the highest bit."""
+        """Add a bucket by splitting an existing one, whose number is the new number without its highest bit."""
         high_bit = 1 << (len(self.buckets).bit_length() - 1)
         number = len(self.buckets) - high_bit
         kept: list[bytes] = []

@@ -5,7 +5,7 @@
 
 A frame's header contains the nonce of its incarnation, the write's number, the number of the last write synced before
 it, the payload's length, and a CRC-32 over these fields and the payload. At the end of the file, writing wraps around
-to sector 1, and overwrites frames that the database has on disk.
+to sector 1, and overwrites frames whose records the database has on disk.
 
 An old frame is never mistaken for a current one:
 - Frames are replayed from the first number that the database lacks up to the first missing number. Each number belongs
@@ -126,9 +126,9 @@ class Journal:
             self._kept.popleft()
 
     def skip(self, number: int) -> None:
-        """Continue after this write number.
+        """Continue numbering after this write, which bypassed the journal.
 
-        The database must have all writes up to that number on disk. The last of them bypassed the journal.
+        The database must have all writes up to this number on disk.
         """
         self.forget(number)
         self._synced_through = number
@@ -150,10 +150,11 @@ def create_journal(path: Path, store_id: str, size: int) -> None:
 
 
 def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], int]:
-    """Return the frames after write number `applied`, and the highest number of any frame, or `applied` if none.
+    """Return the frames after write number `applied`, and the highest write number in the journal.
 
-    The next write needs a higher number than that, because frames after a missing number are ignored. Raise
-    StoreDamagedError if a frame shows that a synced write is missing.
+    If the journal has no frames, that number is `applied`. The next write must use a higher number, because the journal
+    can still hold ignored frames that follow a missing number. Raise StoreDamagedError if a frame shows that a synced
+    write is missing.
     """
     try:
         content = path.read_bytes()
@@ -194,7 +195,7 @@ def _following_frames(frames: Mapping[int, Frame], applied: int) -> list[Frame]:
 
 
 def _synced_through(frames: Mapping[int, Frame]) -> int:
-    """Return the last write that any frame shows to be synced."""
+    """Return the highest write number that any frame reports as synced."""
     return max((frame.synced_through for frame in frames.values()), default=0)
 
 

@@ -1,12 +1,12 @@
 """Open a store: create it if it never existed, check it before use, and increment its boot count.
 
 Creation is atomic: the database is built under a temporary name, synced and renamed. The guard's first record is
-written last, so a database that was never opened may lack it if creation was interrupted. A guard record without a
-database means that the store was lost.
+written last. If creation was interrupted, a database that was never opened can therefore lack a guard record. A guard
+record without a database means that the store was lost.
 
 Writes that are only in the journal are moved into the database, in the transaction that increments the boot count. The
 database is then complete by itself, and the store can change its format. A journal is created before the database's
-header refers to it, and removed after the header no longer does.
+header refers to it, and is removed only after that reference is gone.
 """
 
 import contextlib
@@ -61,13 +61,13 @@ _decode = msgspec.msgpack.Decoder(list[Record]).decode
 def open_database(
     path: Path, cluster: str, node: str, *, journal_bytes: int, before: CheckResult | None = None
 ) -> tuple[Database, Guard, HeldFiles]:
-    """Open this node's store, and return its database with all writes applied, its guard, and its open files.
+    """Open this node's store, and apply any writes from its journal. Return its database, guard and open files.
 
     Raise StorageError if the store cannot be used.
 
-    The store has a journal from now on, unless `journal_bytes` is 0. A new journal gets this size. Rows that this
-    process checked `before` are not read again. An empty `cluster` or `node` matches any, for a backup that reads a
-    copy.
+    The store has a journal from now on, unless `journal_bytes` is 0. A new journal gets this size. `before` is the
+    result of an earlier check in this process, which avoids reading the rows again. An empty `cluster` or `node`
+    matches any name; a backup uses that to read a copy.
     """
     # `undo` closes what was opened if any step fails. After the last step, pop_all() leaves it all open.
     with contextlib.ExitStack() as undo:
@@ -175,8 +175,8 @@ def _check_log(path: Path, guard: Guard) -> None:
     """Raise StoreDamagedError if the write-ahead log is older than the database, leaving both files unchanged.
 
     Such a log was truncated, or is left over from an earlier copy of the directory. Its pages hide newer pages of the
-    database. This check runs before the real connection is opened, because closing that would permanently write the old
-    pages into the database.
+    database. This check runs before the real connection is opened, because closing that connection would permanently
+    write the old pages into the database.
     """
     if not _log_of(path).exists():
         return
@@ -302,7 +302,10 @@ def _build(path: Path, owner: Owner, page_bytes: int) -> None:
 
 
 def _check_header(path: Path) -> None:
-    """Check the file's header before SQLite may change the file. Only its format number ever changes."""
+    """Check the file's header before SQLite can modify the file.
+
+    Of the fields that are checked, only the format number ever changes.
+    """
     # SQLite would also open a read-only file, and report a disk error later.
     with path.open("r+b") as file:
         header = file.read(_HEADER_BYTES)

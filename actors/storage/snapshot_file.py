@@ -92,7 +92,7 @@ class DiskSnapshotFile:
         """Add a part to the draft.
 
         After the last part, the draft replaces the snapshot, unless `can_restore` returns False. All drafts use the
-        same file, so this first waits until a complete one is installed.
+        same file, so this method first waits until any complete earlier draft is installed.
         """
         self._finish()
         payload = _encode(part)
@@ -160,7 +160,7 @@ class DiskSnapshotFile:
 
 
 class _Parts:
-    """The parts in a snapshot's file, up to any damage. A missing file has none."""
+    """The parts in a snapshot file, up to any damage. A missing file has no parts."""
 
     def __init__(self, path: Path) -> None:
         self._path = path

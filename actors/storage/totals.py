@@ -1,11 +1,11 @@
 """Maintain the sum of each table's row checksums, so that a store can detect a page whose write the disk lost.
 
-Such a stale page has rows with valid checksums, but they are not the rows in the sum. Since release 7, each transaction
-stores the sums in the owner row, and the guard reveals if that row is itself stale.
+The rows in such a stale page have valid checksums, but do not add up to the table's sum. Since release 7, each
+transaction stores the sums in the owner row. If that row is itself stale, the guard reveals it.
 
-Temporary triggers maintain the sums, so no statement can miss an update, and a rollback restores them. They are also
-maintained for older formats, so the upgrade does not need to read any rows. The triggers also maintain the sum of the
-rows that the background check has scanned, so it can verify a table that changes between its steps.
+Temporary triggers maintain the sums, so no statement can miss an update, and a rollback restores the sums. Stores of
+older formats maintain them too, so an upgrade does not need to read any rows. The triggers also maintain the sum of the
+rows that the background check has scanned. The check can therefore verify a table that changes between two steps.
 
 The learned slots of the retained log are excluded from the sums, so that opening a store does not need to read them
 (actors/storage/checks.py).
@@ -48,7 +48,7 @@ def term(table: str, row: str = "") -> str:
 
 
 def _is_passed(table: str, row: str = "") -> str:
-    """Return the SQL condition that the background check has scanned a row."""
+    """Return an SQL condition that is true for the rows that the background check has scanned."""
     keys = KEYS[table]
     return f"({', '.join(row + key for key in keys)}) <= ({', '.join(_POSITION[: len(keys)])})"
 

@@ -31,7 +31,7 @@ class WriteBehind:
         self._durable = database.owner.write_count
 
     def begin(self, records: Sequence[Record], number: int, *, sync: bool) -> None:
-        """Start moving these records. After that, the database has all writes up to `number`."""
+        """Start moving these records. When the move is done, the database has all writes up to `number`."""
         self._in_flight.append((self._thread.submit(self._move, records, number, sync), number if sync else 0))
 
     @property

@@ -15,7 +15,7 @@ state machine. Start reading with runs/simulation, world/node and checkers/invar
 A run has a *fault phase* (`Plan.chaos_seconds`), in which the *nemesis* injects faults, followed by a fault-free
 *recovery phase* (`Plan.calm_seconds`). The *core* is the set of nodes that stay up and must make progress in the
 recovery phase. A *delivery* is one message on one link. In a *duel*, several proposers compete. A *witness* is a member
-that has recorded a write which a stale copy of a store lacks, and can therefore detect that copy.
+that can detect a stale copy of a store, because the member has recorded a write that the copy lacks.
 """
 
 from importlib import import_module

@@ -161,8 +161,8 @@ def nodes_of(client: Any) -> list[Node]:
 def _is_a(client: object, in_redis: str, in_valkey: str) -> bool:
     """Return whether the client is an instance of the named class of either library.
 
-    valkey-py is optional and is not imported here: a program with such a client has already imported it. Otherwise an
-    empty tuple replaces the class, and matches nothing.
+    valkey-py is optional and is not imported here: a program with such a client has already imported it. If valkey-py
+    is not loaded, an empty tuple takes the place of its class, and matches nothing.
     """
     return isinstance(client, (getattr(redis, in_redis), getattr(sys.modules.get("valkey"), in_valkey, ())))
 

@@ -1,14 +1,14 @@
 """Maintain one connection to a server: subscribe and send heartbeats over one link, until the first error.
 
-A Contact requests every subscription and the transport's private heartbeat channel. Publishing starts once the server
-has replied to all of them. From then on, heartbeats travel to the server and back, and a missing echo closes the
-connection.
+A Contact subscribes to all of the transport's channels, and to its private heartbeat channel. Publishing starts once
+the server has replied to every request. From then on, heartbeats travel to the server and back. If a heartbeat does not
+return, the connection is closed.
 
-The first request is a pattern. If this user cannot use PSUBSCRIBE on the server, folded channels are requested instead
-of patterns.
+The first request is a PSUBSCRIBE. If the server does not allow this user that command, the Contact subscribes to folded
+channels instead of patterns. A *folded channel* carries the sender's name in each payload (transport/folding.py).
 
-A bulk connection also subscribes to the heartbeat channel. It is therefore never idle, and its silence counts as a
-failure.
+The bulk connection, which carries the bursty channels, also subscribes to the heartbeat channel. That connection is
+therefore never idle, and its silence counts as a failure.
 """
 
 import logging
@@ -154,7 +154,7 @@ class Contact:
         self.link.publishing.send(PUBLISH % (len(channel.key), channel.key, len(self.beat), self.beat))
 
     def checked(self, channel: str, command: bytes) -> bytes:
-        """Wrap a PUBLISH so that `denials` receives its reply. The result must be the next thing sent."""
+        """Wrap a PUBLISH so that `denials` receives its reply. Send the returned bytes before any other command."""
         return self.link.with_reply(
             command, lambda is_denied: self.denials.note_reply(channel, time.monotonic(), is_denied=is_denied)
         )
@@ -202,9 +202,10 @@ class Contact:
                 listener.send(b"".join(map(self._request, own)))
 
     def _request(self, subscription: Subscription) -> bytes:
-        """Return the command for a subscription, which may use a folded channel instead of a pattern.
+        """Return the command that requests a subscription.
 
-        For a folded channel, also warn that patterns are unavailable, and test that the ACL allows publishing there.
+        If PSUBSCRIBE is unavailable, the command subscribes to the pattern's folded channel (transport/folding.py). In
+        that case, also log a warning, and test that the ACL allows publishing on the folded channel.
         """
         channel = self.folding.channel_for(subscription.key)
         if channel is None:
@@ -214,7 +215,10 @@ class Contact:
         return request(b"SUBSCRIBE", channel)
 
     def _refusal(self) -> str:
-        """Return a rejection that subscribe() cannot raise, or "". It causes a reconnect, which retries the request."""
+        """Return a rejected subscription's error if subscribe() cannot raise it, and otherwise "".
+
+        The caller then reconnects, which retries the subscription.
+        """
         # Unlike an ACL rejection, a lack of memory or connections may be temporary. Before the first echo it therefore
         # closes the connection, and the dialer retries.
         if not self.echo_count:

@@ -1,20 +1,20 @@
 """Run the blocking work for one server on a separate thread: connect, reconnect, and detect a failover.
 
 After a planned failover the address points to another server, but the former primary may keep its connections open.
-Heartbeats on such a connection still return, but no new client receives what it publishes. The dialer therefore
+Heartbeats on such a connection still return, but payloads published over it reach no new client. The dialer therefore
 periodically queries a Sentinel, or else listens for the heartbeats on a new connection. The first transport to detect
-the change notifies the others on the former primary, which then check too.
+the change notifies the other transports through the former primary, and they then check too.
 
 A server may close or ignore a connection whose token has expired. When a check finds newer credentials, the dialer
 therefore connects with them first, and only then closes the old connection.
 
-Both steps need an extra connection, which a full server would reject and count. The dialer therefore first uses the old
-connection to check whether the server has capacity. If INFO is forbidden or reports no limit, as before Redis 7, the
-dialer tries anyway: a rejection is harmless, but counts in the server's `rejected_connections`. On a full server, new
-credentials take effect when the old ones expire.
+A failover check and a change of credentials both need an extra connection, which a full server would reject and count.
+The dialer therefore first uses the old connection to check whether the server has capacity. If INFO is forbidden or
+reports no limit, as before Redis 7, the dialer tries anyway: a rejection is harmless, but counts in the server's
+`rejected_connections`. On a full server, new credentials take effect when the old ones expire.
 
 Each check is also a trial connection. If trials keep failing, as with an expired certificate, the transport would be
-unable to reconnect, so its stats() report the reason while the open connections still work.
+unable to reconnect. Its stats() therefore report the reason while the open connections still work.
 
 The *polling thread* reads from and writes to the connections (polled.py). The dialer must not touch a link that is in
 use, so it sends by leaving a callback for that thread. The *finder* (finders.py) resolves the address to the current
@@ -117,7 +117,10 @@ class ServerReport:
 
 
 class Dialer:
-    """Opens one connection to a server after another. The polling thread uses and closes each."""
+    """Connects to a server, and reconnects whenever the connection ends.
+
+    The polling thread uses and closes the connections.
+    """
 
     def __init__(
         self,
@@ -178,7 +181,10 @@ class Dialer:
             self._changed.notify()
 
     def check_soon(self) -> None:
-        """Check for a failover soon, unless there was one recently: an address may alternate between servers."""
+        """Check for a failover soon, unless a failover was detected recently.
+
+        Without that limit, an address that alternates between servers would cause constant reconnects.
+        """
         with self._changed:
             self._is_check_asked = time.monotonic() - self._moved_at > self._check_seconds
             self._changed.notify()
@@ -264,7 +270,10 @@ class Dialer:
         return contact
 
     def _keep_contact(self, address: Address, contact: Contact) -> Link | None:
-        """Monitor a connection until it closes. Returns the link with newer credentials that replaces it, if any."""
+        """Monitor a connection until it closes.
+
+        If it was closed to switch to newer credentials, return the link that replaces it. Otherwise return None.
+        """
         began_at = time.monotonic()
         is_refusal_logged = False
         successor = None
@@ -296,7 +305,7 @@ class Dialer:
         return successor
 
     def _note_trial(self, contact: Contact, problem: str) -> None:
-        """Record why a trial connection failed, or "" if it succeeded. A single failure is not reported."""
+        """Record why a trial connection failed. `problem` is "" after a success. A single failure is not reported."""
         now = time.monotonic()
         if not problem:
             self._failing_since = None
@@ -376,7 +385,7 @@ class Dialer:
         self._note_trial(contact, "")
 
     def _misses_heartbeats(self, address: Address, contact: Contact) -> bool:
-        """Return whether a new connection misses the heartbeats that still return on the current one."""
+        """Return whether a new connection fails to receive heartbeats that the current connection still receives."""
         if self._is_full(contact):
             # The check needs a free connection, so a later check tries again.
             self._note_trial(contact, _NO_CONNECTIONS)
@@ -432,7 +441,10 @@ class Dialer:
 
 
 def _explain(error: Exception) -> str:
-    """Return why a check failed. An unexpected error is only named, because its text might contain credentials."""
+    """Return why a check failed.
+
+    For an unexpected error, return only its type, since its text might hold credentials.
+    """
     if isinstance(error, TransportDownError):
         return str(error)
     if isinstance(error, redis.RedisError):
@@ -447,6 +459,9 @@ def _has_newer_login(address: Address, contact: Contact, began_at: float) -> boo
 
 
 def _is_cut_off(link: Link) -> bool:
-    """Return whether the server has closed only a subscriber connection, as it does to a slow subscriber."""
+    """Return whether the server has closed a subscriber connection but not the publisher connection.
+
+    A server does that to a slow subscriber.
+    """
     link.discard_replies()
     return bool(link.listening_problem and not link.publishing.problem)

@@ -31,10 +31,13 @@ def make_parser() -> Any:
 
 
 class Waker:
-    """A descriptor that any thread makes readable with ring(), until clear(). Both raise OSError rather than block.
+    """A descriptor that wakes a polling thread.
 
-    It is closed when its last reference is dropped, so a late ring() never writes to a file that has reused the
-    descriptor.
+    Any thread can call ring() to make the descriptor readable, and clear() resets it. Both raise OSError rather than
+    block.
+
+    The descriptor is closed only when the last reference to this object is dropped, so a late ring() never writes to a
+    file that has reused the descriptor.
     """
 
     ring: Callable[[], object]

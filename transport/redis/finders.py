@@ -60,7 +60,7 @@ class _Sentinels(Finder):
     def move_to_next(self) -> None:
         """Close the connection, and query another Sentinel next time.
 
-        This one may be partitioned, and may have missed a failover.
+        The current Sentinel might be partitioned, and might have missed a failover.
         """
         if self._connection is not None:
             close(self._connection)
@@ -98,10 +98,10 @@ class _Sentinels(Finder):
 
 
 class _ClusterNodes(Finder):
-    """Uses one node of its share of a Redis Cluster, until that node fails or leaves the share.
+    """Uses one node of a Redis Cluster, until that node fails or is no longer in this address's share.
 
-    The share is every `count`th node from `place` on, so that the addresses of one transport use different nodes. The
-    finder queries the cluster itself, because a user's client discovers new nodes only while it is in use.
+    The *share* is every `count`th node from `place` on, so that the addresses of one transport use different nodes. The
+    finder queries the cluster itself, because a user's client discovers new nodes only while that client is in use.
     """
 
     def __init__(self, address: Address, share: ClusterShare) -> None:

@@ -38,7 +38,7 @@ class HeartbeatTracker:
         self._silence_seconds = SILENCE_SECONDS
 
     def is_due(self, now: float) -> bool:
-        """Return whether to send a heartbeat now; never while one is in flight."""
+        """Return whether to send a heartbeat now. A heartbeat is never due while another is in flight."""
         return self._unanswered_since is None and now >= self._next_at
 
     def sent(self, now: float) -> None:
@@ -76,7 +76,7 @@ class HeartbeatTracker:
 class RoundTrips:
     """Measures the heartbeat round trips of one connection.
 
-    A busy thread sees a heartbeat return late but never early, so the minimum is used.
+    A busy thread can overestimate a round trip but never underestimate it, so the minimum is used.
     """
 
     def __init__(self) -> None:
@@ -92,7 +92,7 @@ class RoundTrips:
 
     @property
     def best_seconds(self) -> float | None:
-        """The minimum of all round trips, which sustained load cannot raise; None until there are enough samples."""
+        """The minimum of all round trips, or None until there are enough samples. Sustained load cannot raise it."""
         return self._best if len(self._recent) >= ENOUGH_BEAT_COUNT else None
 
     def sending(self, now: float) -> None:

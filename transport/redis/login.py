@@ -37,8 +37,8 @@ class LoginRefusedError(TransportDownError):
 def connect(address: Address, credentials: Credentials | None = None) -> Any:
     """Open a connection, and authenticate. Raises TransportDownError on failure.
 
-    Rotating credentials are fetched, unless `credentials` already has the current ones. If the server rejects them,
-    they are fetched once more.
+    If the address has rotating credentials, fetch them, unless the caller passes the current ones in `credentials`. If
+    the server rejects them, fetch new ones and retry once.
     """
     login = address.login
     refused = None  # The credentials that the server rejected in the first attempt.
@@ -92,7 +92,7 @@ def ask(connection: Any, *command: str | bytes) -> Any:
 
 
 def is_replica(connection: Any) -> bool:
-    """Return whether the server reports being a replica, whose publishers reach only its own subscribers."""
+    """Return whether the server reports being a replica. A payload published on a replica reaches only that replica."""
     reply = ask(connection, "HELLO", "2")  # This keeps RESP2, and lists the server's mode and role.
     # In a Redis Cluster, replicas forward published messages.
     fields = reply if isinstance(reply, list) else []
@@ -117,7 +117,7 @@ def _free(connection: Any) -> None:
 
 
 def explain_reply(reply: str) -> str:
-    """Return the first sentence of a server's error, since Redis explains its protected mode in a whole page."""
+    """Return the first sentence of a server's error. Some errors, such as the one for protected mode, fill a page."""
     sentence = reply.partition(". ")[0]
     sentence = _UNKNOWN_COMMAND.sub(r"the server has no command \1, which redpaxos needs", sentence).rstrip(". ")
     for words, meaning in _FULL.items():

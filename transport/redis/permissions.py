@@ -3,7 +3,8 @@
 Every few seconds, the next publish on each channel requests its reply. This adds no message, and tests exactly the
 channels that are in use.
 
-An empty *probe*, on a channel without subscribers, shows whether the transport may publish at all, even if it is idle.
+A *probe* is an empty payload on a channel without subscribers. It shows whether the ACL lets the transport publish at
+all, even while the transport is idle.
 """
 
 import math

@@ -72,7 +72,10 @@ def _has_login(address: Address) -> bool:
 
 
 def _with_login(address: Address, source: WithLogin | None) -> Address:
-    """Return the address with a Login, if it has a credential provider, or has no password but a source for one."""
+    """Return the address with a Login for rotating credentials, if it needs one.
+
+    An address needs a Login if it has a credential provider, or if it has no password and `source` is given.
+    """
     settings = address.settings
     provider = address.settings.get("credential_provider")
     if address.is_fake:
@@ -91,7 +94,8 @@ def _with_login(address: Address, source: WithLogin | None) -> Address:
 def _ask_provider(name: str, provider: redis.CredentialProvider) -> tuple[str, ...]:
     """Fetch credentials from a provider.
 
-    Its error text may contain a secret, so an error is kept as the cause only if it is a programming error.
+    The provider's error text might contain a secret, so an error is kept as the cause only if it is a programming
+    error.
     """
     try:
         return provider.get_credentials()
@@ -180,7 +184,7 @@ def _address_problem(url: str) -> str:
 
 
 def _has_cut_password(parts: SplitResult) -> bool:
-    """Return whether an unescaped character in the password seems to have ended its URL component early."""
+    """Return whether the password seems to contain an unescaped character that cut it short."""
     # An @ ends the credentials. If it appears in a later part of the URL, the password contains a #, ? or /.
     flags = [option for option in parts.query.split("&") if "=" not in option]
     rest = [parts.fragment, *flags, "" if parts.scheme == "unix" else parts.path]

@@ -85,7 +85,7 @@ class AppendChecker:
     # ---- responses to clients ----------------------------------------------------------------------------------------
 
     def check_outcome(self, who: str, client: str, outcome: Outcome) -> None:
-        """Check a response against each attempt that it covers. requests.py checks the individual entries."""
+        """Check a response against each attempt that it answers. requests.py checks the individual entries."""
         for attempt in outcome.attempts:
             append = self._attempts.get((client, attempt))
             if problem := self._wrong_outcome(append, outcome):
@@ -109,7 +109,10 @@ class AppendChecker:
         return ""
 
     def _wrong_refusal(self, append: Append, *refusals: Refusal) -> str:
-        """Return an error text unless a chosen slot rejected this id and these conditions for one of these reasons."""
+        """Return an error text, unless a chosen slot rejected an equivalent append for one of these reasons.
+
+        Appends are equivalent if they have the same id and conditions.
+        """
         known = self._log.refusals_of(append)
         return "" if any(refusal in known for refusal in refusals) else f"the log's refusals are {render(tuple(known))}"
 
@@ -166,7 +169,10 @@ class AppendChecker:
         return self._wrong_final_rejection(append, text.reason) if is_final else ""
 
     def _wrong_final_rejection(self, append: Append, reason: str) -> str:
-        """Check a rejection that is not due to a condition: a trimmed entry has the id, or the request is invalid."""
+        """Check a rejection that is not due to a failed condition.
+
+        Either a trimmed entry must have the append's id, or the append is invalid and must not be in the log.
+        """
         if repeat := _TRIMMED_REPEAT.search(reason):
             revision = int(repeat[1])
             is_trimmed = revision < self._log.first_revision and revision in self._log.appended

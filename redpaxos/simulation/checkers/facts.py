@@ -88,7 +88,7 @@ class Group:
 
     @property
     def chosen_through(self) -> int:
-        """Return the first slot that is not executed; all slots below it are chosen."""
+        """Return the first slot that is not executed. All slots below it are chosen."""
         return len(self.executions)
 
     def slot(self, number: int) -> Slot:
@@ -132,7 +132,7 @@ class Group:
         return same == execution and revision <= self.first_revision
 
     def _is_trimmed_form(self, number: int, found: Batch) -> bool:
-        """Return whether a batch is the chosen batch of a slot after trimming, which appends one action to it."""
+        """Return whether a batch is the trimmed form of a slot's chosen batch. Trimming appends one action."""
         chosen = decode_batch(self.slots[number].value)
         if (found.ballot, found.timestamp) != (chosen.ballot, chosen.timestamp):
             return False

@@ -1,9 +1,9 @@
-"""Track which copies of a store are stale, and detect quorums in which no member can notice that.
+"""Track which copies of a store are stale, and detect quorums in which no member can notice a stale copy.
 
-A copy is *behind* if another copy of its store has made a promise, vote or proposal that it lacks. A witness is a
-member whose disk has recorded a write of that store which the copy lacks. Safety is guaranteed unless a copy that is
-behind meets a quorum without a witness (docs/guarantees.md). This module uses only the disks, not the nodes' own
-conclusions.
+A copy of a store is *behind* if it lacks a promise, vote or proposal that another copy has made. A member is a
+*witness* if its disk has recorded a write of that store, and the copy lacks that write. Safety is guaranteed unless a
+copy that is behind takes part in a quorum without a witness (docs/guarantees.md). This module uses only the disks, not
+the nodes' own conclusions.
 
 A store records its own write positions (`Mark`) and those of other stores.
 """
@@ -37,7 +37,7 @@ class DiskHistory(Struct):
     recorded: Recorded = {}
 
     def is_outlived_by(self, recorded: Recorded) -> bool:
-        """Return whether these write positions include a write of this store that this disk lacks."""
+        """Return whether this disk lacks any write of its store that appears in these write positions."""
         return not self.writes.issuperset(map(_last_write, recorded.get(self.name, ())))
 
 
@@ -107,7 +107,7 @@ class IncarnationTracker:
         return history is not None and history.act_count < self._act_counts[history.name]
 
     def is_outlived(self, disk: Disk) -> bool:
-        """Return whether the disk is behind, or lacks a write of another copy that any disk has recorded."""
+        """Return whether the disk is behind, or some disk has recorded a write of this store that this copy lacks."""
         history = self._history(disk)
         return self.is_behind(disk.key) or any(history.is_outlived_by(other.recorded) for other in self._disks.values())
 
@@ -133,9 +133,10 @@ class IncarnationTracker:
                     self.is_unwitnessed = True
 
     def counted(self, ballot: Hashable, query: Hashable, names: Collection[str]) -> Collection[str]:
-        """Return the acceptors whose responses count, because they responded while neither disk was behind.
+        """Return the acceptors whose responses count towards the quorum.
 
-        After a quorum without a witness, all responses count, because the nodes could not distinguish them.
+        A response counts if neither the acceptor's disk nor the proposer's was behind when the acceptor responded.
+        After a quorum without a witness, all responses count, because the nodes could not tell the copies apart.
         """
         if self.is_unwitnessed:
             return names

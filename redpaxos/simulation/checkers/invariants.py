@@ -30,8 +30,8 @@
   if the log rejected it for that reason (appends.py).
 
 A copy of a store is behind if another copy has made more promises, votes or proposals. The votes of such a copy are not
-counted, and its proposals are not checked. However, if the copy meets a quorum without a witness (incarnations.py), its
-votes count, and any later violation is excused.
+counted, and its proposals are not checked. However, if the copy takes part in a quorum without a witness
+(incarnations.py), its votes count, and any later violation is excused.
 
 A node has a *stale log* if its log store was replaced by a stale copy that it could not detect.
 """
@@ -182,7 +182,10 @@ class Invariants:
     # ---- writes ------------------------------------------------------------------------------------------------------
 
     def written(self, disk: Disk, records: Sequence[Record]) -> None:
-        """Check a replica's executed slots, and track a store's records about its peers, before they are synced."""
+        """Check a replica's learned slots, and track what a store records about its peers.
+
+        This runs before the sync.
+        """
         for record in records:
             if isinstance(record, Learned):
                 self._learned(disk, record)
@@ -218,7 +221,7 @@ class Invariants:
                     pass
 
     def _remember(self, disk: Disk, record: PeerStore) -> None:
-        """Record a peer store that a disk has registered, or a membership, which uses the same record type."""
+        """Record that a disk has registered a peer's store, or has stored a membership. Both use `PeerStore`."""
         self._remembered.add((disk.key, record.store_id))
         # In the record of a membership, `store_id` holds the encoded members.
         if not record.store.startswith("/members/"):

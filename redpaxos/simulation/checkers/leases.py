@@ -18,7 +18,7 @@ class LeaseChecker:
     def __init__(self, reference: ReferenceReplica, now: Callable[[], float], shortest_second: float) -> None:
         """Start without any sessions.
 
-        `shortest_second` is the virtual duration of one second on the fastest clock, or 0 if a clock may jump.
+        `shortest_second` is the virtual duration of one second on the fastest clock, or 0 if clocks can jump.
         """
         self._reference = reference
         self._now = now

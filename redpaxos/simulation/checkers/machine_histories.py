@@ -2,11 +2,11 @@
 
 The log orders all commands, so it shows whether results are linearizable over the whole state:
 - A linearizable read must match the state after some slot that was chosen before the response.
-- That slot must not precede any slot whose effect a client had already seen when the read began.
+- If any client saw the effect of a slot before the read began, the read must not match an earlier state.
 - A stale read may match the state after any slot.
 
-A read of a replicated class may use random numbers, and nodes may run different code than the reference replica. Its
-result is therefore also accepted if a node's runner returned it for the state version after that slot.
+A read of a replicated class might use random numbers, and nodes might run different code than the reference replica.
+The checker therefore also accepts any result that a node's runner returned for the state version after that slot.
 
 The leader's clock keeps running after a slot, so a key's reported TTL may be lower than at that slot, but never higher.
 """
@@ -194,9 +194,9 @@ def _replay(log: Group, machines: Machines) -> Iterator[ReferenceReplica]:
 
 
 def _slots_of(calls: list[RecordedRequest], reference: ReferenceReplica) -> list[tuple[RecordedRequest, int]]:
-    """Pair each completed operation with its slot.
+    """Pair each completed operation with the slot that executed it.
 
-    For identical operations, this is the first slot with that result.
+    If several identical operations had the same result, all are paired with the first of their slots.
     """
     places: dict[tuple[str, bytes, bytes], int] = {}
     for done in reference.done.values():
@@ -229,7 +229,7 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
 
 
 def _is_prefix(observed: Changed, expected: Changed) -> bool:
-    """Return whether a watch response contains all changes up to the position at which it reports to end."""
+    """Return whether a watch response contains every change before the end position that it reports."""
     # The response ends before change number `next_skip` of `next_revision`. A change that it lacks is missing if the
     # change's whole revision lies before that end. `lost` says that the store has dropped the changes.
     end = (observed.next_revision, observed.next_skip)
@@ -243,8 +243,8 @@ def _is_prefix(observed: Changed, expected: Changed) -> bool:
 def store_history(observed: list[RecordedRequest]) -> list[Operation]:
     """Return the operations on each key of the key-value store.
 
-    Keys that can change without a request are excluded: keys with PREFIX, which expire with a session or a TTL, and
-    JOB_KEYS, whose claims sum_history() checks.
+    Keys that can change without a request are excluded. Keys with PREFIX expire with a session or a TTL. The claims on
+    JOB_KEYS are checked through sum_history() instead.
     """
     relevant = [
         record for record in observed if record.request.key == KEY_VALUE and record.request.verb in ("call", "ask")
@@ -346,7 +346,11 @@ def _operations(record: RecordedRequest, keys: list[str]) -> Iterator[Operation]
 
 
 def _delete_output(result: KeyValueResult | None, *, is_prefix: bool) -> Output:
-    """Return the output of a delete for one key: False if it was missing, the revision, or None if unknown."""
+    """Return the output of a delete for one key.
+
+    The output is False if the key was missing, and the revision if the key was deleted. It is None if the response does
+    not show which happened.
+    """
     if not isinstance(result, Deleted):
         return None
     if not result.count:

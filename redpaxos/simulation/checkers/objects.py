@@ -23,7 +23,7 @@ _TEXT_LENGTH = 80
 
 
 def first_difference(before: object, after: object) -> str:
-    """Return the field, the path and both values of the first difference; empty if there is none."""
+    """Describe the first difference by its field, its path and both values. Return "" if the objects are equal."""
     fields_after = _attributes(after)
     for field, value in _attributes(before).items():
         old = dict(_contents(value, field, ()))

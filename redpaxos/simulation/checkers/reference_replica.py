@@ -126,7 +126,10 @@ class EphemeralKeys:
             self._writes[asked.key] = replace(write, session=session if asked.ephemeral else 0)
 
     def _check_release(self, asked: object, body: bytes, release: int, first_release: int) -> None:
-        """Check that a command is rejected before its first release, and afterwards only because of a quota."""
+        """Check that a command is rejected if and only if the cluster is below the command's first release.
+
+        A rejection because of a quota does not count as a rejection here.
+        """
         result = decode_result(body)
         is_refused = isinstance(result, Malformed) and not result.reason.startswith(NO_ROOM)
         must_be_refused = release < first_release
@@ -157,8 +160,8 @@ class EphemeralKeys:
     def tick(self, revision: int, clock: int) -> None:
         """Start the TTLs of the writes up to this revision, and delete the expired keys.
 
-        A *tick* is a log action that makes all replicas do this at the same slot. It carries the revision that the
-        leader has executed, so a TTL never starts before the leader has seen the write.
+        A *tick* is a log action that makes all replicas do this at the same slot. The tick carries the last revision
+        that the leader has executed, so a TTL never starts before the leader has seen the write.
         """
         for key, write in list(self._writes.items()):
             if write.started_at is None:

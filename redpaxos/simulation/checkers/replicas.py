@@ -65,7 +65,10 @@ class ReplicaChecker:
         return self._check_ephemeral(node, slot, executor.machines.get(KEY_VALUE))
 
     def _has_own_old_state(self, node: str, replica: Replica) -> bool:
-        """Return whether a different class version has replayed the old calls. The conversion replaces that state."""
+        """Return whether this node built its state by replaying old calls with a different version of the class.
+
+        Such a state can differ from the other replicas' until the conversion to stored changes replaces it.
+        """
         return node in self.changed_nodes and any(stored.has_old_state for stored in replica.executor.classes.values())
 
     def _check_ephemeral(self, node: str, slot: int, store: Machine | None) -> None:

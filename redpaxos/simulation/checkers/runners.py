@@ -1,7 +1,8 @@
 """Check the runners of replicated classes after each job: the invariant "whole change".
 
-A runner compares only the entries that a method was seen to use. This checker compares everything. A change that the
-runner has missed would not be in the log, and would be lost at the next failover.
+A *runner* executes the methods of a replicated class, and finds changes only in the entries that it saw a method use.
+This checker compares everything. A change that the runner has missed would not be in the log, and would be lost at the
+next failover.
 """
 
 import logging
@@ -66,7 +67,10 @@ def _warn(text: str) -> None:
 
 
 def _why_not_stored(outcome: bytes) -> str:
-    """Return why a call's change could not be stored; empty if it was stored, or rejected for another reason."""
+    """Return why a call's change could not be stored.
+
+    Return "" if the change was stored, or if the call was rejected for another reason.
+    """
     result = decode_outcome(outcome).result
     answer = decode(result, type=Answer) if isinstance(result, bytes) else None
     if not isinstance(answer, NoResult) or answer.has_run:

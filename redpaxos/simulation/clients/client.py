@@ -1,6 +1,6 @@
 """Send a simulated client's requests through the engine of the real client (redpaxos/rpc/engine.py), on virtual time.
 
-A client has `lane_count` callers, which stand for its threads. Each caller sends one request at a time. The
+A client has `lane_count` *callers*, which simulate its threads. Each caller sends one request at a time. The
 requests and their results become the history that is checked at the end of the run.
 
     propose, decide, query      a request to the log or to a decree
@@ -119,7 +119,8 @@ class SimulatedClient:
     def cut_off_unless_protected(self) -> None:
         """Drop all further messages from this client, unless its requests carry its cluster id.
 
-        This is called before all disks are wiped. The next cluster can reject the client's requests only by that id.
+        This is called before all disks are wiped. Without that id, the next cluster could not tell that the requests
+        were meant for the previous one.
         """
         if not self.engine.connection.cluster_id:
             # The network drops what an endpoint sends after its death.
@@ -211,7 +212,7 @@ class SimulatedClient:
         )
 
     def _check_pauses(self, record: RecordedRequest, ask_count: int, seconds: float) -> None:
-        """Check that a request was not resent too often for its duration. Several callers may share an id."""
+        """Check that a request was not resent more often than its duration allows. Several callers can share an id."""
         key = (group_of(record.request), record.request.id)
         with_same_id = (other for other in self.told if (group_of(other.request), other.request.id) == key)
         calls = (other for other in with_same_id if other.request.verb not in JSON_CHANNEL_VERBS)

@@ -38,7 +38,8 @@ class MembershipChanger:
     ) -> None:
         """Add a node as a member, replacing `lost` if given, and then call `then`.
 
-        `members` may be outdated, so this retries with each decided membership until one includes the node's store.
+        `members` might be outdated, in which case a different membership is decided. The change is then retried from
+        that membership, until a decided membership includes the node's store.
         """
         store_id = node.disk(ACCEPTOR_STORE).store_id
         # A membership records the acceptor store of each added member, so a match means that the change is decided.
@@ -72,9 +73,10 @@ class MembershipChanger:
         )
 
     def _propose(self, wanted: Membership, leaving: str, proposer: str, then: Callable[[Membership], None]) -> None:
-        """Propose a membership through a new client, and call `then` with the decided one, which may differ.
+        """Propose a membership through a new client, and call `then` with the membership that is decided.
 
-        `leaving` is the departing member, if any. `proposer` is the node to contact, or empty for the leader.
+        The decided membership can differ from the proposed one. `leaving` is the departing member, if any. `proposer`
+        is the node to contact, or empty for the leader.
         """
         name = f"seat-{next(self._numbers)}"
         request = Request(

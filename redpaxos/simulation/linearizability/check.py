@@ -1,9 +1,9 @@
 """Check whether a history is linearizable. Simulated runs and runs against real servers both use this.
 
-A history is linearizable if its operations fit an order that the model allows, and in which an operation that ended
-before another one began comes first. So each operation seems to take effect at one instant between its invocation and
-its response. Keys are independent, so each is checked separately (Herlihy and Wing, "Linearizability: a correctness
-condition for concurrent objects", 1990, section 3.1: locality).
+A history is linearizable if its operations have an order that the model allows and that respects real time: if one
+operation ended before another began, it comes first. So each operation seems to take effect at one instant between its
+invocation and its response. Keys are independent, so each is checked separately (Herlihy and Wing, "Linearizability: a
+correctness condition for concurrent objects", 1990, section 3.1: locality).
 
     verdict = check(read_history(open("history.jsonl")), KeyValueModel())
 
@@ -35,7 +35,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Linearizable:
-    """A positive verdict, with an order for each key. Unknown operations that are not listed had no effect."""
+    """A positive verdict, with an order for each key. An unknown operation that is not in an order had no effect."""
 
     orders: Mapping[str, tuple[Operation, ...]]
 

@@ -131,7 +131,7 @@ def _key_section(
 ) -> tuple[bool, str]:
     """Return whether the culprit is on this key, and the HTML section that draws the key's operations.
 
-    If the culprit is among them, only those that ended shortly before it are drawn with it.
+    If the culprit is on this key, the section shows only the culprit and the operations that ended shortly before it.
     """
     found = next((operation for operation in operations if (operation.client, operation.invoked) == culprit), None)
     shown = operations if found is None else _shortly_before(found, operations)
@@ -378,7 +378,7 @@ def _by_client(operation: Operation) -> tuple[list[tuple[int, str]], int]:
 
 
 def _is_same(one: Operation, other: Operation) -> bool:
-    """Return whether these are the same operation, even if one of them has had its response removed."""
+    """Return whether these are the same operation, even if shrinking has removed the response from one of them."""
     return (one.client, one.invoked, one.input) == (other.client, other.invoked, other.input)
 
 

@@ -7,15 +7,15 @@ continuations, so only one is explored.
 
 Operations of unknown outcome have no response. These rules limit how often they are tried:
 - Equivalent operations, which the model cannot distinguish, are used in the order of their invocation.
-- If two nodes differ only in the unknown operations used, the one that used fewer can do everything that the other can.
-- If the model allows it, an unknown operation is placed only right before one that is impossible without it. Then
-  only operations that show what the impossible one needs are tried.
+- Of two otherwise equal nodes, the one that has used only a subset of the other's unknown operations subsumes it.
+- If the model allows it, an unknown operation is placed only directly before a call that is otherwise impossible. The
+  search then tries only the unknown operations that produce the value that this call needs.
 
 An operation that only observes is placed as soon as its response fits, because that never prevents a later operation.
 
-A *call* is an operation as a `Placeable`, and a *moment* is the index of a response. The model says what a call *needs*
-the object to show, such as the value that a read returned, and what the object shows after a call, such as the value
-that it wrote.
+A *call* is an operation as a `Placeable`, and a *moment* is the index of a response. The model defines two values for
+each call. The call *needs* the object to have one value beforehand, such as the value that a read returned. The object
+*shows* the other value afterwards, such as the value that the call wrote.
 """
 
 import sys
@@ -421,8 +421,8 @@ class Search:
     def _is_justified(self, node: WalkPosition, call: Placeable, after: Any) -> bool:
         """Return whether this call justifies placing the latest unknown operation before it.
 
-        It does if, without that operation, it would be impossible or lead to a different state. Otherwise the unknown
-        operation can just as well be placed later.
+        That is the case if, without the unknown operation, the call would be impossible or lead to a different state.
+        Otherwise the unknown operation can just as well be placed later.
         """
         if node.before is None:
             return True
@@ -474,7 +474,7 @@ class Search:
 
 
 def _lowest_number(node: WalkPosition, moment: Response) -> int | None:
-    """Return the lowest number among the calls that are not placed."""
+    """Return the lowest sequence number among the unplaced calls, or None."""
     return next((call.number for call in moment.numbered if not node.placed & call.bit), None)
 
 
@@ -483,7 +483,7 @@ def _progress(node: WalkPosition) -> tuple[int, int]:
 
 
 def _order(trail: Trail) -> list[Operation]:
-    """Return the operations of a trail, the earliest first."""
+    """Return the operations in a linked list of placed calls, the earliest first."""
     order: list[Operation] = []
     while trail:
         trail, call = trail

@@ -49,9 +49,9 @@ class Broken:
 
 
 def look_nearby(model: Model[Any], operations: Sequence[Operation], culprit: Operation) -> Broken | None:
-    """Search for a contradiction shortly before and after the end of an operation.
+    """Search for a contradiction among the operations that ended shortly before or after the culprit.
 
-    None does not prove that there is no contradiction.
+    Return None if none is found, which does not prove that none exists.
     """
     midway = model.midway()
     ends = _ends(operations)
@@ -79,7 +79,7 @@ def shrink(broken: Broken, step_budget: int) -> Contradiction:
 def _cut_end(broken: Broken, budget: Budget) -> list[Operation]:
     """Return the operations up to the first response that makes an order impossible.
 
-    The culprit's response is tried first, because it often is that one.
+    The culprit's response is the most likely cut-off point, so it is tried first.
     """
     ends = _ends(broken.operations)
     # A bisection: the history has an order up to `ends[fine]`, and none up to `ends[bad]`.
@@ -102,7 +102,7 @@ def _ends(operations: Sequence[Operation]) -> list[int]:
 
 
 def _until(time: int, operations: Sequence[Operation]) -> list[Operation]:
-    """Return the history as it was known at this time, by invocation."""
+    """Return the history as it was known at this time, sorted by invocation time."""
     begun = sorted(
         (operation for operation in operations if operation.invoked <= time), key=lambda operation: operation.invoked
     )
@@ -148,7 +148,8 @@ def _leave_out(model: Model[Any], region: list[Operation], budget: Budget) -> Br
 def _name_culprit(model: Model[Any], region: list[Operation], step_budget: int) -> Contradiction:
     """Identify the culprit, and return the contradiction.
 
-    The culprit is one of the last operations to respond. The region is linearizable without it, or without its result.
+    The culprit is one of the last operations to respond. Removing the culprit, or only its result, makes the region
+    linearizable.
     """
     last = max(region, key=lambda operation: -1 if operation.responded is None else operation.responded)
     for culprit in [operation for operation in region if operation.responded == last.responded]:

@@ -98,7 +98,10 @@ class Copies:
     def _revert(
         self, node: SimulatedNode, disks: dict[str, Disk], down_seconds: float, resume: Callable[[], bool] | None
     ) -> None:
-        """Revert a node to the copies, with its memory if `resume` succeeds, and otherwise by a crash and restart."""
+        """Revert a node to the copies of its disks.
+
+        If `resume` succeeds, the node's memory is reverted too. Otherwise the node crashes and restarts on the copies.
+        """
         if resume is not None and resume():
             self._world.fired["memory taken back"] += 1
         # There are no copies if the fault wanted only the log store, and the node has none.
@@ -154,9 +157,10 @@ class Copies:
             self._world.after(fault.seconds + _POLL_SECONDS, partial(self._watch_first_start, fault, set()))
 
     def _watch_first_start(self, fault: Fault, admitted: set[str]) -> None:
-        """Wipe all disks again if a delayed frame blocks the bootstrap, as the node's warning advises an operator.
+        """Wipe all disks again if a delayed frame of the previous cluster blocks the bootstrap.
 
-        `admitted` holds the members seen to vote. A quorum of them bootstraps the cluster and invites the others.
+        The node's warning gives an operator the same advice. `admitted` collects the members that have been admitted so
+        far. A quorum of them bootstraps the cluster and invites the others.
         """
         quorum = self._cluster.quorum
         running = [self._nodes[name] for name in sorted(quorum.members) if self._nodes[name].is_up]

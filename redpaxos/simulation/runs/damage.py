@@ -1,7 +1,7 @@
 """Damage rows, pages and keys, and check that the nodes find the damage in time: the invariant "damage".
 
 - A flipped row is reported within `scrub_seconds`, and then repaired if a running node has learned its slot.
-- A node stops only for damage that it cannot repair: a lost write, or a vote in a slot that it does not know as chosen.
+- A node stops only for damage that it cannot repair: a lost write, or a vote in a slot not known to be chosen.
 - A node with a flipped key stops within ten times `audit_seconds`. The damage does not spread or survive a restart.
 
 The stored data is really altered or removed, so the other invariants fail if a node serves it.
@@ -82,7 +82,7 @@ class LatentDamage:
     # ---- checks during the run ---------------------------------------------------------------------------------------
 
     def executed(self, name: str, replica: Replica) -> None:
-        """Check that a replica has a damaged key only if the bit has flipped in its own memory."""
+        """Check that a damaged key has not spread to this replica from another node or from a snapshot."""
         keys = replica.executor.key_value
         if not self._flipped_keys or keys is None or keys is self._flipped_keys.get(name):
             return
@@ -151,7 +151,7 @@ class LatentDamage:
         return str(rows) if rows else ""
 
     def _has_copy(self, damaged: SimulatedNode, row: Damage) -> bool:
-        """Return whether another running node has learned the row's slot, and still has it."""
+        """Return whether another running node has learned the row's slot, and still stores that slot."""
         for node in self._nodes.values():
             if node is damaged or not node.is_up or "log" not in node.stores:
                 continue

@@ -1,7 +1,8 @@
 """Draw a run and its violation as a sequence diagram.
 
-A message with several receivers is drawn as one arrow, unless they had other events in between. Heartbeats and election
-messages are only counted. So are repeated rows in the recovery phase, which is long if there is no progress.
+A message with several receivers is drawn as one arrow, unless a receiver had other events in between. Heartbeats and
+election messages are counted instead of drawn. Repeated rows in the recovery phase are also only counted, because that
+phase is long if the cluster makes no progress.
 
 In the trace, `who` is "a -> b" for a delivery, "a -x b" for a lost message, "nemesis" for a fault, or the name of a
 node or client for a local event.
@@ -95,7 +96,7 @@ class _DiagramBuilder:
                 self._recovery_rows.add(row)
 
     def remarks(self) -> Iterator[Remark]:
-        """Yield how many rows and messages are not drawn."""
+        """Yield remarks that say how many rows and messages are not drawn."""
         if self._repeated_count:
             yield Remark(f"{self._repeated_count} repeated rows of the fault-free phase are not drawn")
         if self._chatter_count:

@@ -139,7 +139,7 @@ class Nemesis:
         return [node for name in fault.targets if (node := self._nodes[name]).is_up]
 
     def _strike(self, fault: Fault, store: str = "") -> Iterator[SimulatedNode]:
-        """Yield the targets that are up, and have this store if one is named. Record the fault for each."""
+        """Yield the running targets, and record the fault for each. If `store` is given, skip targets without it."""
         for node in self._running_targets(fault):
             if not store or store in node.disks:
                 self._record_fault(fault)
@@ -323,14 +323,17 @@ class Nemesis:
             self._later(fault.seconds, partial(self._change, pairs, by=-1))
 
     def _change_to_star(self, pairs: list[Pair], fault: Fault) -> None:
-        """Connect the previously isolated node to all others, and disconnect those from each other."""
+        """Reconnect the isolated node to all other nodes, and cut the links between those other nodes."""
         star = cut_links(replace(fault, kind="star"))
         self._change(pairs, by=-1)
         self._change(star, by=1)
         self._later(fault.seconds / 2, partial(self._change, star, by=-1))
 
     def _flap(self, pairs: list[Pair], until: float, by: int = -1) -> None:
-        """Restore (`by` is -1) and cut (1) the links alternately. In the end they are restored."""
+        """Alternately restore and cut the links, and leave them restored at the end.
+
+        `by` gives the next step: -1 restores the links, and 1 cuts them.
+        """
 
         def toggle() -> None:
             self._change(pairs, by)
@@ -352,7 +355,7 @@ class Nemesis:
         self._later(period_seconds, again)
 
     def _change(self, pairs: list[Pair], by: int) -> None:
-        """Increment (`by` is 1) or decrement (-1) the cut count of these links. Several faults may cut one link."""
+        """Add `by`, which is 1 or -1, to the cut count of each link. Several faults can cut the same link."""
         for pair in pairs:
             self._network.cuts[pair] += by
 
@@ -377,7 +380,7 @@ class Nemesis:
                 self._foreign_endpoint.publish(channel, payload)
 
     def _lose_subscriptions(self, fault: Fault) -> None:
-        """Drop the subscriptions of the targets, or of all if there are none, each for a random time."""
+        """Drop the subscriptions of each target for a random time. A fault without targets affects all endpoints."""
         self._record_fault(fault)
         self._network.drop_subscriptions(
             fault.targets or self._network.names, lambda: self._rng.random() * fault.seconds
@@ -409,7 +412,8 @@ class Nemesis:
     def must_progress(self) -> bool:
         """Return whether the core must make progress.
 
-        It need not if a disk was lost and the core is still not admitted, because that loss may prevent the admission.
+        The core is exempt if a disk was lost and the core is still not admitted, because the loss can prevent
+        admission.
         """
         return not self._has_lost_disk or self._is_core_admitted()
 

@@ -83,7 +83,7 @@ class MemberChanges:
     def _empty(self, node: SimulatedNode, fault: Fault) -> None:
         """Give the node empty disks.
 
-        With an `amount`, another process starts on the old disks after `seconds`, unaware of the change.
+        If the fault has an `amount`, another process starts on the old disks after `seconds`, unaware of the change.
         """
         node.crash()
         # `old` is that other process. The node itself stays down until it is a member again.
@@ -112,7 +112,10 @@ class MemberChanges:
 
 
 def _may_lead(node: SimulatedNode, members: Membership) -> bool:
-    """Return whether a node is a proposer with nonzero priority, and is still a member if it is an acceptor."""
+    """Return whether a node can lead: it must be a proposer with nonzero priority.
+
+    If the node is also an acceptor, it must still be a member.
+    """
     if "proposer" not in node.plan.roles or node.plan.priority <= 0:
         return False
     return node.name in members.members or "acceptor" not in node.plan.roles

@@ -9,8 +9,8 @@ A *plain* cluster has one or three nodes with all roles, admitted acceptors and 
 low rate of each kind of fault. It has one or two clients with one request each, or those of the failing plan. Most bugs
 also reproduce there with another seed, and need far fewer messages.
 
-A *pass* tries to remove one kind of element, such as faults or nodes. The passes call `fails` for its effect: it keeps
-a plan that still fails as `best`.
+A *pass* tries to remove one kind of element, such as faults or nodes. The passes call fails() for its side effect: if a
+plan still fails, fails() stores the run in `best`.
 """
 
 from collections.abc import Callable, Collection, Hashable, Iterable, Iterator, Sequence
@@ -129,9 +129,9 @@ class Minimizer:
         return self.best
 
     def fails(self, plan: Plan | None) -> bool:
-        """Run a plan, and keep it as `best` if it violates the same invariant with no more messages.
+        """Run a plan, and return whether the run has replaced `best`.
 
-        Return whether it was kept.
+        A run replaces `best` if it violates the same invariant and has no more messages than `best`.
         """
         result = None if plan is None else self._try(plan)
         if result is None or size(result) > size(self.best):
@@ -274,7 +274,7 @@ def _simple_clients(verb: str, key: str) -> Iterator[tuple[ClientPlan, ...]]:
 
 
 def _readers(plan: Plan) -> Iterator[tuple[ClientPlan, ...]]:
-    """If the plan's clients use the store, yield one that writes a key twice and reads it from each node."""
+    """Yield a client that writes a key twice and reads it from each node, if the plan uses the key-value store."""
     if any(request.key == KEY_VALUE for client in plan.clients for request in client.requests):
         writing = (Request(0.1, "call", KEY_VALUE, f"put{value}", encode(Put("k", b"%d" % value))) for value in (1, 2))
         asking = (Request(0.1, "ask", KEY_VALUE, f"ask{name}", encode(Get("k")), node=name) for name in _NAMES)

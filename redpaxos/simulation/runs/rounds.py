@@ -1,9 +1,9 @@
 """Run a cluster in lossy synchronous rounds, to reach faults that random delays rarely cause.
 
-What a node sends in one round arrives in the next, at a random subset of the nodes, in any order. Each actor processes
-all of it in one cycle. Nodes crash and restart between rounds. So losses are correlated, as with a bad link or node,
-and many nodes act at the same time on different information. Charron-Bost and Schiper, "The Heard-Of model: computing
-in distributed systems with benign faults" (2009).
+The messages that a node sends in one round arrive in the next, at a random subset of the nodes, in any order. Each
+actor processes a round's messages in one cycle. Nodes crash and restart between rounds. So losses are correlated, as
+with a bad link or node, and many nodes act at the same time on different information. See Charron-Bost and Schiper,
+"The Heard-Of model: computing in distributed systems with benign faults" (2009).
 """
 
 from collections.abc import Iterable
@@ -74,7 +74,7 @@ class RoundNetwork(Network):
 
 
 def draw_rounds(seed: int) -> Plan:
-    """Draw a duel for decrees, for the log or for the key-value store in synchronous rounds."""
+    """Draw a plan in which proposers compete in synchronous rounds, for decrees, the log or the key-value store."""
     rng = Random(f"rounds {seed}")
     plan = rng.choice(DUELS)(draw_any(rng, seed), rng)
     names = [node.name for node in plan.nodes]
@@ -104,7 +104,7 @@ def draw_rounds(seed: int) -> Plan:
 
 
 def _with_long_timeouts(client: ClientPlan) -> ClientPlan:
-    """Return the client with longer timeouts and at least four callers, so that one wait blocks no others."""
+    """Return the client with longer timeouts and at least four callers, so that a slow request blocks no others."""
     requests = tuple(
         replace(request, timeout=max(request.timeout, _MIN_TIMEOUT_ROUNDS * _ROUND_SECONDS))
         for request in client.requests

@@ -263,7 +263,7 @@ class Simulation:
         return all(self._is_complete(self.nodes[name]) for name in self.plan.core)
 
     def _is_complete(self, node: SimulatedNode) -> bool:
-        """Return whether a node has learned every chosen slot of the log; True if the node keeps no log."""
+        """Return whether a node has learned every chosen slot of the log. Return True if the node keeps no log."""
         store = node.stores.get("log")
         # An absent node is not a member, and so need not learn anything.
         if node.is_absent or store is None:
@@ -310,8 +310,8 @@ class Simulation:
     def _result(self, recovery_seconds: float) -> Result:
         """Collect the result of the run.
 
-        A violation is excused if a stale store has met a quorum without a witness, because the guarantees do not cover
-        that case.
+        A violation is excused if a stale store has taken part in a quorum without a witness, because the guarantees do
+        not cover that case.
         """
         told = self._requests()
         is_excused = self.invariants.is_excused and not self.plan.has_witnesses

@@ -1,7 +1,7 @@
 """Test your own state machine: replicate it in simulated clusters under all faults, and check everything.
 
 paxos/machines/port.py has the requirements. The simulation finds replicas with different results, snapshots that
-restore another state, and answers that no order of the commands explains. A replicated class is reloaded from its
+restore the wrong state, and answers that no order of the commands explains. A replicated class is reloaded from its
 stored form after each call, which finds changes that a restart would lose.
 
 The error contains the seed and a diagram of the smallest failing run.
@@ -69,7 +69,8 @@ class Simulate:
 
         Clients pick random commands from `calls` and linearizable queries from `questions`.
 
-        For a replicated class, each of them is a function that calls one method: `lambda account: account.deposit(5)`.
+        For a replicated class, each command or query is a function that calls one method of the class, such as
+        `lambda account: account.deposit(5)`.
 
         Raises TrialError at the first seed with a violation, and ConfigurationError if the object is not a state
         machine.
@@ -112,7 +113,7 @@ class Simulate:
 
     @staticmethod
     def plan(seed: int, calls: Iterable[bytes], questions: Iterable[bytes] = (), *, scheduler: str = WALK) -> Plan:
-        """Return this seed's cluster and faults, with nodes of the current release and clients of the state machine."""
+        """Return the plan of this seed, with all nodes at the current release and with clients of the state machine."""
         work = MachineWork(MACHINE, tuple(calls), tuple(questions))
         if not work.calls:
             raise ValueError("calls is empty: pass at least one command")

@@ -1,8 +1,8 @@
 """Define the faults and consequences that a run counts, and the links that each partition cuts.
 
-The last partitions are from Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity" (2023),
-section 2. In these, no node reaches all others, or the only node that does has an outdated log. Still at least one node
-has a quorum.
+The partial partitions are from Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity"
+(2023), section 2. In these, no node reaches all others, or the only node that does has an outdated log. At least one
+node can still reach a quorum.
 """
 
 from itertools import pairwise

@@ -182,7 +182,7 @@ class Plan(Struct, frozen=True):
 
 
 def shortest_second_of(plan: Plan) -> float:
-    """Return the virtual duration of one second on the fastest clock, or 0 if a clock may jump."""
+    """Return the virtual duration of one second on the fastest clock, or 0 if clocks can jump."""
     if any(fault.kind == "clock jump" for fault in plan.faults):
         return 0.0
     return min(

@@ -1,7 +1,7 @@
 """Draw the whole plan of a run from a seed.
 
-Each run first draws which kinds of fault it has, then how often they happen. Runs with fewer kinds of fault find
-bugs that runs with all kinds hide. Groce and others, "Swarm Testing" (2012).
+Each run first draws which kinds of fault it has, then how often they happen. Some bugs appear only when certain kinds
+of fault are absent. See Groce and others, "Swarm Testing" (2012).
 
 A *sequential caller* waits for each response before it sends the next operation. The faults in `COPIES` revert or
 clone a node from a copy of its disks.
@@ -102,9 +102,10 @@ def _with_additions(plan: Plan) -> Plan:
 
 
 def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
-    """Draw a cluster with one sequential caller and random faults, including disk copies if it tolerates them.
+    """Draw a cluster with one sequential caller and random faults.
 
-    In either case, the caller starts once the cluster has probably finalized the latest release.
+    With `has_copies`, the faults include disk copies if the cluster tolerates them. With or without copies, the caller
+    starts once the cluster has probably finalized the latest release.
     """
     rng = Random(f"sequential {seed}")
     nodes = draw_sequential_nodes(rng)
@@ -140,9 +141,9 @@ def _draw_kind(seed: int) -> Plan:
 
 
 def with_priorities(plan: Plan, rng: Random) -> Plan:
-    """Draw priorities, and lower the shortest wait before a node of higher priority offers to lead.
+    """Draw the nodes' priorities, and shorten the minimum wait before a node of higher priority offers to lead.
 
-    One node may get priority 0, if another proposer of the core can lead.
+    One node can get priority 0, provided that another proposer of the core can lead.
     """
     priorities = {node.name: rng.choice((1, 1, 2, 3)) for node in plan.nodes}
     able = [node.name for node in plan.nodes if node.name in plan.core and "proposer" in node.roles]

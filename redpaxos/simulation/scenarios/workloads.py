@@ -1,9 +1,9 @@
 """Draw the requests of the clients of a run.
 
 Clients propose entries and decrees, use the key-value store, and send garbage. Most values written to the store are
-distinct and unordered. Each proposal gets a random value of its own too, which reveals code that keeps the first,
-latest or greatest value instead of the chosen one. Drawn plans have small numbers, which repeat. Requests with the same
-id and value count as one proposal and keep a common value.
+distinct and unordered. Proposals are first drawn with small numbers, which repeat. with_fresh_values() then gives each
+proposal a distinct random value, which reveals code that keeps the first, latest or greatest value instead of the
+chosen one. Requests with the same id and value count as one proposal, and get the same new value.
 
 The verbs with `door` publish on the JSON channel, and `garbage` publishes a malformed payload.
 """

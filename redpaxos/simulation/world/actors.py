@@ -51,7 +51,7 @@ class SimulatedActor:
 
     @property
     def progress(self) -> Replica | None:
-        """Return the log's replica if it has executed slots since the last read, else None."""
+        """Return the log's replica if it has executed slots since this property was last read, and otherwise None."""
         replica: Replica | None = self.actor.log_replica
         if replica is None or replica.next_slot == self._next_slot:
             return None
@@ -98,7 +98,7 @@ class Entrances:
         simulated_actor.wiring.mailbox.running.release()
 
     def _count_calls(self, owner: object, method: str, consequence: str, counts: Callable[[Any], bool]) -> None:
-        """Wrap a method of `owner`, so that the run's statistics count each call whose result passes `counts`."""
+        """Wrap a method of `owner`, so that the run's statistics count each call for which `counts(result)` is true."""
         call = getattr(owner, method)
 
         def counted(*arguments: object) -> object:
@@ -193,7 +193,7 @@ class ActorRunner:
         self.attach(simulated_actor, self._node.incarnation)
 
     def attach(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
-        """Attach the actor's mailbox, so that a cycle runs whenever one is due, including now."""
+        """Attach the actor's mailbox, so that a cycle runs whenever one is due, even if one is due already."""
         simulated_actor.wiring.mailbox.attach(partial(self._wake, simulated_actor, incarnation))
 
     def drop_actors(self) -> None:
@@ -270,7 +270,10 @@ class ActorRunner:
             self.is_running = False
 
     def _run_supervised(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
-        """Run a step. Notify the actor if the step raises, and the checkers if its replica has executed slots."""
+        """Run a step of an actor, and fail the actor if the step raises.
+
+        Otherwise, notify the checkers if the actor's replica has executed slots.
+        """
         try:
             step()
         except Exception as error:

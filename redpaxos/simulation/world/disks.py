@@ -168,7 +168,10 @@ class Disk:
         self.is_bad = self.is_stale
 
     def roll_back(self, rng: Random) -> None:
-        """Roll back to a random earlier batch undetected by the guard, as when a whole directory is restored."""
+        """Roll back to a random earlier batch, as when a whole directory is restored.
+
+        The guard does not detect this.
+        """
         self.is_rolled_back = True
         self._durable_count = rng.randint(0, len(self._batches))
         del self._batches[self._durable_count :]
@@ -189,7 +192,10 @@ class Disk:
         self.flips.append((len(self._batches), row, value))
 
     def lose_page(self, rng: Random) -> str:
-        """Lose a synced row, often the latest, and describe it; empty if there is none. The node must be down."""
+        """Lose a synced row, often the latest. The node must be down.
+
+        Return a description of the row, or "" if the disk has no intact row.
+        """
         rows = SimulatedStorage(self, self._batches).intact_rows()
         if not rows:
             return ""

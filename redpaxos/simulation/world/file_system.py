@@ -72,7 +72,8 @@ class FileSystem:
     def _after_power_loss(self, name: str, synced: bytes, content: bytes, rng: Random, kept: float) -> bytes:
         """Return the content of a file after a power failure.
 
-        Each sector is written with the chance `kept`, perhaps only in part. The rest is as last synced, or zero.
+        Each sector is written with probability `kept`, perhaps only in part. All other bytes keep their last synced
+        value, or are zero.
         """
         # A guard's sector is written whole or not at all.
         torn = 0.0 if name.endswith("-guard") else _TORN_CHANCE

@@ -1,9 +1,9 @@
 """Simulate a network with one endpoint for each node and client, and links that lose, repeat, delay and reorder.
 
-The network keeps the contract of transport/base.py, and is as unreliable as that allows. A plan may also have payloads
-corrupted, which receivers must detect. Each direction between two endpoints is a link with its own random stream. A cut
-link loses what is sent during the cut; payloads already in flight arrive. If the receiver has restarted meanwhile,
-its next incarnation gets them.
+The network is as unreliable as the contract of transport/base.py allows. A plan can also corrupt payloads, and
+receivers must detect the corruption. Each direction between two endpoints is a link with its own random stream. A cut
+link loses what is sent during the cut; payloads already in flight arrive. If the receiver has restarted meanwhile, its
+next incarnation gets them.
 """
 
 import math
@@ -214,7 +214,11 @@ class Network:
                 self._carry(replace(packet, server=server, delay_seconds=delay_seconds), target, deliver)
 
     def _fate(self) -> str:
-        """Decide whether publishing fails. Return "down", "delivered" or "lost" if so, and otherwise ""."""
+        """Decide whether a publish raises an error. Return "" if it does not.
+
+        Return "down" if the server is down. For any other error, return "delivered" or "lost", depending on whether the
+        payload is sent despite the error.
+        """
         if self.is_down:
             self.world.fired["publish while the server is down"] += 1
             return "down"
@@ -300,7 +304,8 @@ class Network:
     def _send(self, link: _Link, drawn: float, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
         """Schedule the arrival of a payload after a random delay.
 
-        All choices derive from `drawn`: multiplying it by a prime, modulo 1, gives another number from 0 to 1.
+        All random choices derive from the one number `drawn`. Multiplying it by a prime, modulo 1, gives another number
+        from 0 to 1.
         """
         world = self.world
         plan = self.quality.plan
@@ -340,7 +345,8 @@ class Network:
     def _is_new(self, paths: Paths, packet: Packet, deliver: Deliver) -> bool:
         """Return False if the subscriber has received this packet over another server already.
 
-        A node's actors share `paths` here. The id of `deliver` keeps them apart, so that each gets the packet once.
+        In the simulator, a node's actors share `paths`. The id of `deliver` distinguishes the actors, so that each gets
+        the packet once.
         """
         return paths.is_new(packet.server, packet.channel, b"%d:%b" % (id(deliver), packet.payload), self.world.now)
 
@@ -404,7 +410,7 @@ class Endpoint:
             self.publish(channel, payload)
 
     def offer_single_payloads(self, deliver: Deliver, offer: Deliver) -> None:
-        """In later subscriptions of `deliver`, call `offer` in its place; see `Polled`."""
+        """Call `offer` instead of `deliver` in subscriptions that are made later; see `Polled`."""
         self._offers[deliver] = offer
 
     def close(self) -> None:

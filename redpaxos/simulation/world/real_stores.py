@@ -124,7 +124,7 @@ class RealStoreDisk(Disk):
     # ---- incarnations ------------------------------------------------------------------------------------------------
 
     def open(self) -> Storage:
-        """Open the store for the next incarnation of its node, at random with a journal or without."""
+        """Open the store for the next incarnation of its node. Whether the store has a journal is chosen at random."""
         self._kill_process()
         self.opening_count += 1
         kind = _InterceptedStore if self._rng.random() < _PLAIN_CHANCE else _Journaled
@@ -274,7 +274,10 @@ class RealStoreDisk(Disk):
         self.sync()
 
     def _matching_count(self, found: list[object], damaged: Sequence[Damage]) -> int | None:
-        """Return the length of the batch prefix that yields these results and includes all synced batches, or None."""
+        """Return how many leading batches produce the query results in `found`, or None if no prefix does.
+
+        Only prefixes that include all synced batches are considered.
+        """
         # Apply the synced batches to an in-memory model, then one more at a time, until it matches the real store.
         model = MemoryStorage(self.cluster, self.node, self.store_id)
         for records in self._batches[: self._durable_count]:

@@ -53,7 +53,7 @@ class Connections:
         return bool(up)
 
     def delay_seconds(self, server: int) -> float:
-        """Return how much longer a payload takes between the endpoint and a server; infinite if it is lost."""
+        """Return the extra delay of a payload between the endpoint and a server, or infinity if the payload is lost."""
         # Each outage gives its delay and the time until it ends. A delayed payload arrives at that end at the latest.
         delays = [
             (outage.delay_seconds, outage.end - self._world.now)

@@ -68,7 +68,8 @@ class Model(ABC, Generic[State]):
         This lets a search start in the middle of a long history, and check only the operations around a suspect one
         (look_nearby() in shrinking.py).
 
-        Contract: what is possible from any state is possible from the initial state of the returned model.
+        Contract: if a sequence of operations is possible from some state, it is also possible from the initial state of
+        the returned model.
         """
         return None
 
@@ -82,25 +83,26 @@ class Model(ABC, Generic[State]):
     def observes(self, input: Input, output: ObservedOutput) -> bool:
         """Return whether the operation only reads.
 
-        Contract: with this output it never changes the object, whatever its state.
+        Contract: an operation with this output never changes the object, in any state.
         """
         return False
 
     def needs(self, input: Input, output: ObservedOutput) -> Hashable:
-        """Return the value that the object must show for this operation to be possible.
+        """Return the value that shown() must return for this operation to be possible.
 
-        Contract: if the operation is impossible, only an operation that `shows` this value can enable it.
+        Contract: if the operation is impossible, another operation can enable it only if shows() returns this value for
+        that other operation.
         """
         return ANYTHING
 
     def shows(self, input: Input) -> Hashable:
-        """Return the value that the object shows immediately after this operation takes effect."""
+        """Return the value that shown() returns immediately after this operation takes effect."""
         return ANYTHING
 
     def shown(self, state: State) -> Hashable:
         """Return the part of a state that operations depend on.
 
-        Contract: an operation that `needs` a different value is impossible in this state.
+        Contract: an operation is impossible in this state if needs() returns a different value for it.
         """
         return ANYTHING
 

@@ -43,19 +43,19 @@ class Number(NamedTuple):
     ruled_out: frozenset[int] = frozenset()
 
     def may_be(self, number: int) -> bool:
-        """Return whether the history allows this to be the given number."""
+        """Return whether the history allows this number to equal the given one."""
         return number == self.reported if self.exact else number > self.reported and number not in self.ruled_out
 
     def is_not(self, number: int) -> "Number | None":
-        """Return this number with the given one ruled out, or None if it is known to be exactly that."""
+        """Return a copy that rules out the given number, or None if this number is known to equal it."""
         if not self.may_be(number):
             return self
         return None if self.exact else self._replace(ruled_out=self.ruled_out | {number})
 
     def next(self, output: object) -> "Number | None":
-        """Return the next number: `output` if that is a number, else an unknown one.
+        """Return the next number, which is `output` if that is an integer, and otherwise unknown.
 
-        Return None if it is not higher.
+        Return None if `output` is not higher than the last reported number.
         """
         if isinstance(output, int) and not isinstance(output, bool):
             return Number(output, exact=True) if output > self.reported else None
@@ -120,7 +120,7 @@ class KeyValueModel(Model[KeyState]):
     def _step_midway(self, state: KeyState, input: Input, output: ObservedOutput) -> KeyState | None:
         """Apply an operation to an unknown state, assuming that the key has the value that the operation needs.
 
-        If it needs no particular value, the value stays unknown or is overwritten.
+        If the operation needs no particular value, the key's value stays unknown or is overwritten.
         """
         need = self.needs(input, output)
         # A failed compare-and-set changes nothing, and does not reveal the value.
@@ -169,9 +169,9 @@ class KeyValueModel(Model[KeyState]):
         return input[0] == "get" or (output is False and input[0] != "put")
 
     def needs(self, input: Input, output: ObservedOutput) -> Hashable:
-        """Return the value that the key must have, or None if it must be missing.
+        """Return the value that the key must have for this operation, or None if the key must be missing.
 
-        A put needs NOTHING. ANYTHING means that no single value can be named.
+        Return NOTHING for a put, which is always possible. Return ANYTHING if the operation needs no single value.
         """
         match input:
             case ("get",):
@@ -268,8 +268,8 @@ def _families(operations: Sequence[Operation]) -> list[frozenset[int]]:
     """Group the operations that write and read the same values into families.
 
     Removing a family keeps an order valid: the key keeps its previous value instead, and no remaining operation can
-    observe the difference. This does not hold if an operation observed that a value was *not* there, in which case no
-    families are returned.
+    observe the difference. This does not hold if an operation observed that the key did *not* have some value. In that
+    case, return no families.
     """
     reported = {revision for operation in operations for revision in _reported_revisions(operation)}
     # A trait is a value or a revision. The traits of one operation are joined, as in a union-find, so that any one of
@@ -291,7 +291,7 @@ def _families(operations: Sequence[Operation]) -> list[frozenset[int]]:
 
 
 def _root(roots: dict[Hashable, Hashable], trait: Hashable) -> Hashable:
-    """Return the trait that represents all traits joined with this one, and shorten the path to it."""
+    """Return the root of this trait's set in a union-find forest, and compress the path to the root."""
     while (root := roots.setdefault(trait, trait)) != trait:
         next_root = roots.setdefault(root, root)
         roots[trait] = next_root
@@ -309,10 +309,10 @@ def _reported_revisions(operation: Operation) -> Iterator[Scalar]:
 
 
 def _traits(operation: Operation, reported: set[Scalar]) -> set[Hashable] | None:
-    """Return the values and revisions that an operation writes or reads.
+    """Return the *traits* of an operation: the values and revisions that it writes or reads.
 
-    `reported` holds the revisions that occur in responses. Return None if the operation observed an absence, or depends
-    on a value that it does not specify.
+    `reported` holds the revisions that occur in responses. Return None if the operation observed that the key did not
+    have some value, or if the operation depends on a value that it does not specify.
     """
     traits: set[Hashable] = {("revision", revision) for revision in _reported_revisions(operation)}
     output = operation.output

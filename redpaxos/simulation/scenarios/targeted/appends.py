@@ -91,7 +91,7 @@ def _draw_retry(rng: Random, request: Request, at: float, values: Iterator[bytes
 
 
 def _draw_pipeline(rng: Random, moments: list[float], values: Iterator[bytes]) -> tuple[Request, ...]:
-    """Draw a chain of ordered appends. They are published in overlapping windows, without waiting for replies."""
+    """Draw a chain of ordered appends, which are published in overlapping windows without waiting for replies."""
     chain = []
     for number in range(rng.choice((3, 8))):
         after = f"chain-{number - 1}" if number else ""

@@ -33,10 +33,10 @@ _REQUEST_COUNT = 8
 
 
 def with_contention(plan: Plan) -> Plan:
-    """Add clients that contend for the same keys to a share of the plans. Return any other plan unchanged.
+    """Return the plan, possibly with clients that contend for the same keys.
 
-    A plan qualifies if it uses the key-value store, and some node has or gets the release with additions and claims.
-    Without that release, every one of these commands would be refused.
+    The plan must use the key-value store, and some node must run or be upgraded to a release that supports additions
+    and claims. Without that release, all these commands would be refused.
 
     A separate random stream leaves all other draws unchanged.
     """

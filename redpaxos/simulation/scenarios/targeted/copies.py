@@ -2,7 +2,7 @@
 
 These faults wait until the cluster has finalized the latest release, because early releases do not detect copies.
 
-Any plan may get such faults on nodes outside the core. They rarely cause harm there, so two plans target them:
+Any plan can get such faults on nodes outside the core. They rarely cause harm there, so two special plans exist:
 
 - A bare majority decides. Then one voter is reverted, and the other voters crash. None of the remaining nodes knows the
   decision, but at least one has received messages from the voter since its copy was taken. Only that witness prevents a
@@ -10,7 +10,8 @@ Any plan may get such faults on nodes outside the core. They rarely cause harm t
 - A clone starts alongside its original on reliable links, and the original must keep running. A node that tries to
   bootstrap a second cluster under the same name must wait.
 
-Members record the number of writes in each incarnation of a store. A 9-second fault lasts until the recovery phase.
+Members record the number of writes in each incarnation of a store. A duration of 9 seconds makes a fault last until the
+recovery phase.
 """
 
 from random import Random
@@ -94,10 +95,10 @@ def copying(plan: Plan, rng: Random) -> Plan:
 
 
 def emptying(plan: Plan, rng: Random) -> Plan:
-    """Add a fault that wipes all disks, so that the nodes bootstrap a second cluster. Each client contacts both.
+    """Add a fault that wipes all disks, so that the nodes bootstrap a second cluster.
 
-    The first cluster's clients must have no effect on the second. Return the plan unchanged if it has too few members,
-    or already loses disks or changes members.
+    Each client contacts both clusters, and must have no effect on the second. Return the plan unchanged if it has too
+    few members, or already loses disks or changes members.
 
     Requests on the JSON channel ("door") are removed, because they carry no cluster id.
     """
@@ -132,7 +133,10 @@ def emptying(plan: Plan, rng: Random) -> Plan:
 
 
 def _asking_both_clusters(client: ClientPlan, return_at: float) -> ClientPlan:
-    """Return the client with a read before the disks are wiped, and its first requests repeated at `return_at`."""
+    """Return the client with extra requests for both clusters.
+
+    The client reads from the first cluster before the disks are wiped, and repeats its first requests at `return_at`.
+    """
     # No disk is wiped before FINALIZATION_SECONDS, so this read from revision 1 goes to the first cluster.
     early_read = Request(0.9 * FINALIZATION_SECONDS, "read", value=b"1", timeout=0.2)
     repeated = (
@@ -143,7 +147,7 @@ def _asking_both_clusters(client: ClientPlan, return_at: float) -> ClientPlan:
 
 
 def revert_voter(plan: Plan, rng: Random) -> Plan:
-    """Return a plan in which a voter is reverted after a decision that only crashed nodes know."""
+    """Return a plan in which a voter is reverted after a decision, and all other nodes that know the decision crash."""
     plan = _healthy(plan, rng)
     names = rng.sample(plan.members, len(plan.members))
     size = majority(names).accept_count

@@ -1,12 +1,12 @@
 """Plans with disk failures, in orders that random faults rarely produce.
 
-A proposer may forget its proposals while they are in flight. Its log store is replaced by a stale copy that the guard
-does not detect, so it may reuse a ballot. An acceptor may receive the first proposal only after the second was made,
-and vote for it. That vote must not count for the second proposal.
+In one plan, a proposer forgets its proposals while they are in flight. Its log store is replaced by a stale copy that
+the guard does not detect, so the proposer can reuse a ballot. An acceptor might receive the first proposal only after
+the second was made, and vote for the first. That vote must not count for the second proposal.
 
-A voter may lose its disk while no other running node knows its vote. Some nodes are partitioned while the others
-decide. One voter restarts on an empty disk, and the other voters crash. Only then does the partition heal. If the
-remaining nodes trust the empty disk, they form a majority that does not know the decision.
+In another plan, a voter loses its disk while no other running node knows its vote. Some nodes are partitioned while the
+others decide. One voter restarts on an empty disk, and the other voters crash. Only then does the partition heal. If
+the remaining nodes trust the empty disk, they form a majority that does not know the decision.
 
 A few runs use production stores on real files, and are several times slower. They have additional disk faults: power
 cuts during writes and, on nodes outside the core, flipped bits and stale stores.
@@ -27,7 +27,7 @@ RUN_SHARE = 0.02
 
 
 def roll_back_proposer(plan: Plan, rng: Random) -> Plan:
-    """Return a plan that gives a proposer a stale log. It is either in a duel, or the owner of first ballots."""
+    """Return a plan that gives a proposer a stale log. The proposer is in a duel, or owns the first ballots."""
     return roll_back_in_duel(plan, rng) if rng.random() < 0.5 else roll_back_first_ballot_owner(plan, rng)
 
 
@@ -51,7 +51,8 @@ def roll_back_in_duel(plan: Plan, rng: Random) -> Plan:
 def roll_back_first_ballot_owner(plan: Plan, rng: Random) -> Plan:
     """Return a plan in which the owner of first ballots proposes decrees while an acceptor is paused.
 
-    The owner then forgets its proposals and proposes other values.
+    The *owner of first ballots* is the node that owns the first ballot of every decree. After proposing, that node
+    forgets its proposals and proposes other values.
     """
     names = tuple(f"n{number}" for number in range(1, rng.choice((3, 3, 5)) + 1))
     owner = first_ballot_owner(names)

@@ -70,7 +70,7 @@ def _for_ephemeral_key(request: Request, rng: Random) -> Request:
 
 
 def with_expiring_keys(plan: Plan) -> Plan:
-    """Return the plan, possibly with keys that have a TTL if it uses the key-value store.
+    """Return the plan, possibly with keys that have a TTL. Only plans that use the key-value store get them.
 
     A separate random stream leaves all other draws unchanged.
     """

@@ -30,7 +30,10 @@ def with_truncation(plan: Plan) -> Plan:
 
 
 def truncating(plan: Plan, rng: Random, layout: tuple[NodePlan, ...] = ()) -> Plan:
-    """Return the plan with nodes that retain almost no log behind their snapshots. By default they have all roles."""
+    """Return the plan with nodes that retain almost no log behind their snapshots.
+
+    Unless `layout` is given, each node has all roles.
+    """
     drawn_names = tuple(f"n{number}" for number in range(1, rng.choice((3, 3, 3, 5)) + 1))
     nodes = layout or tuple(NodePlan(name, priority=rng.choice((1, 1, 2))) for name in drawn_names)
     names = tuple(node.name for node in nodes)

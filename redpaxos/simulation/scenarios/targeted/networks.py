@@ -21,7 +21,7 @@ _DELAYS = 100
 def with_several_servers(plan: Plan) -> Plan:
     """Return the plan, possibly with several servers and server faults.
 
-    The amount of such a fault is the number of its server.
+    The `amount` of a server fault is the index of the server that fails.
     """
     rng = Random(f"several servers {plan.seed}")
     if rng.random() >= _SEVERAL_SERVERS_SHARE:

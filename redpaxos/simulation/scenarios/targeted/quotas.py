@@ -14,7 +14,7 @@ _LIMITS_BYTES = (0, 1, 280, 550, 1100)
 
 
 def with_quotas(plan: Plan) -> Plan:
-    """Return the plan, possibly with quotas if it calls only the key-value store.
+    """Return the plan, possibly with quotas. Only plans that call just the key-value store get them.
 
     A separate random stream leaves all other draws unchanged.
     """

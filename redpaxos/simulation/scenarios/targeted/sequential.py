@@ -1,7 +1,7 @@
 """Plans with a single caller, which waits for each response before it sends the next operation.
 
-Only this workload makes frames take the fast paths and proposals go to a thrifty quorum. A fast path needs a sender's
-frames in order, so most of these plans have reliable links between their faults.
+Only under this workload do frames take the fast paths, and proposals go to a thrifty quorum. A fast path needs a
+sender's frames in order, so most of these plans have reliable links between their faults.
 
 One plan reverts or clones a member during this workload: the leader, a member of the thrifty quorum, or a member
 outside it, which seldom votes.
@@ -30,10 +30,10 @@ _AFTER_COPY_SECONDS = 0.4
 
 
 def with_general_paths(plan: Plan) -> Plan:
-    """Return the plan, possibly with fast paths or the thrifty quorum partly disabled, to cover the general path.
+    """Return the plan, possibly with the fast paths or the thrifty quorum disabled, fully or in part.
 
-    Actors may be busy, the transport may offer no frames to fast paths, or the leader may send to all acceptors. A
-    separate random stream leaves all other draws unchanged.
+    This covers the general path. In such a plan, actors are sometimes busy, the transport offers no frames to fast
+    paths, or the leader sends to all acceptors. A separate random stream leaves all other draws unchanged.
     """
     rng = Random(f"ways {plan.seed}")
     busy_chance = rng.choice((0.0, 0.0, 0.0, 0.1, 0.1, 0.5, 1.0))
