@@ -48,5 +48,8 @@ def with_aliases(values: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def alias_conflict(alias: str, name: str) -> ConfigurationError:
-    """Return the error for two names with different values. It shows neither value, because one may be a secret."""
+    """Return the error for a name and an alias whose values differ.
+
+    The message shows neither value, because one may be a secret.
+    """
     return ConfigurationError(f"{alias} is an alias of {name}, but their values differ: use only {name}")

@@ -142,12 +142,13 @@ def connect(
       newline.
     - `timeout` is how many seconds a call waits for the cluster, unless the call has its own `timeout`. The default is
       10. Like every duration, it may be a `timedelta`.
-    - `cluster_id` is the id that `redpaxos status` shows. The client trusts only that cluster; by default, the first
-      that answers.
+    - `cluster_id` is the id that `redpaxos status` shows. The client trusts only that cluster. By default, it trusts
+      the first cluster that answers.
     - `second_secret` is accepted too, but signs nothing. Use it to rotate the secret without downtime.
-    - `secret_file` and `second_secret_file` name files with these secrets, for those that are not passed as bytes.
+    - `secret_file` and `second_secret_file` name files that hold these secrets. A file is read only if its secret is
+      not passed as bytes.
     - `credentials_file` holds a rotating Redis password, or `credentials_command` prints one. A username may precede
-      it on its own line. `login_file` and `login_command` are their aliases.
+      the password on its own line. `login_file` and `login_command` are aliases of these two arguments.
     - `transport` replaces Redis and `url`: a custom transport, which the client closes, or a function that opens one.
 
     Unless you pass `cluster` with `url` or `transport`, the missing arguments are found as the command line finds them:
@@ -157,12 +158,13 @@ def connect(
         with redpaxos.connect() as cluster:
             cluster.kv.put("greeting", "hello")
 
-    If you pass both, only a configured cluster id applies, and only if the configuration names the same cluster and
-    server. A warning is logged for the options that are ignored, unless the configuration names another cluster.
+    If you do pass `cluster` with `url` or `transport`, the configuration supplies only the cluster id, and only if it
+    names the same cluster and server. A warning is logged for the options that are ignored, unless the configuration
+    names another cluster.
 
     A forked process cannot use the client, and must connect itself. Raises AddressError if the URL, the name or the
-    environment is invalid, RejectedError if the secret or the timeout is, and NotDoneError if a Redis ACL denies the
-    client's channel.
+    environment is invalid, RejectedError if the secret or the timeout is invalid, and NotDoneError if a Redis ACL
+    denies the client's channel.
     """
     from redpaxos.client.environment import Target
     from redpaxos.client.explicit import options_for

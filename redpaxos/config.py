@@ -1,7 +1,7 @@
 """Read options and secrets for clients, nodes and the command line.
 
-A variable, such as REDPAXOS_CLUSTER, overrides the configuration file. That file is TOML with the command line's long
-option names, with dashes or underscores, and a table of settings.
+A variable, such as REDPAXOS_CLUSTER, overrides the configuration file. That file is TOML. Its keys are the command
+line's long option names, written with dashes or underscores. It can also have a table of settings.
 
     cluster = "demo"
     members = ["n1", "n2", "n3"]
@@ -173,7 +173,7 @@ def parsed_option(key: str, value: Any) -> Any:
 
 
 def secret_in(options: dict[str, Any]) -> Secret:
-    """Return the secret from the options, given as bytes or as a file, together with the second secret if any."""
+    """Return the secret that the options give as bytes or as a file. If there is a second secret, return both."""
     first = _key_in(options, "secret")
     second = _key_in(options, "second_secret")
     if second and not first:
@@ -182,7 +182,10 @@ def secret_in(options: dict[str, Any]) -> Secret:
 
 
 def _key_in(options: dict[str, Any], name: str) -> bytes:
-    """Return the key in the option `name`, or else in the file that `name`_file names; empty if there is neither."""
+    """Return the key from the option `name`, or else read it from the path in the option `<name>_file`.
+
+    Return empty bytes if neither option is set.
+    """
     key = options.get(name)
     if key is None:
         file_option = f"{name}_file"
@@ -214,7 +217,7 @@ def servers_in(options: dict[str, Any], servers: "Servers") -> "Servers":
 
 
 def _words_of(command: Any) -> tuple[str, ...]:
-    """Split a command into its program and arguments. Errors never quote them, because one may be a secret."""
+    """Split a command into its program and arguments. Errors never quote an argument, because it may be a secret."""
     try:
         program, *arguments = shlex.split(command) if isinstance(command, str) else map(os.fsdecode, command)
     except (ValueError, TypeError):
@@ -263,7 +266,7 @@ def read_config(path: Path) -> ConfigFile:
 
 
 def read_toml(path: str | Path, noun: str, *, limit_bytes: int | None = None) -> dict[str, Any]:
-    """Return the table in a TOML file, which may have a byte order mark, be UTF-16, and use any line endings.
+    """Read a TOML file, and return its table. A byte order mark, UTF-16 and any line endings are accepted.
 
     Raises ConfigurationError, which refers to the file as `noun` and never quotes its values.
     """
@@ -300,8 +303,8 @@ def _parse_toml(text: str) -> dict[str, Any]:
 def expand_home(given: str | os.PathLike[str]) -> str:
     """Expand a leading ~ to the home directory.
 
-    Release 1 treated ~ as a literal directory name. If a file or store exists under such a directory, that path is
-    kept.
+    Release 1 treated ~ as a literal directory name. If a file or store exists under such a directory, the path is
+    returned unexpanded.
     """
     path = os.fspath(given)
     expanded = os.path.expanduser(path)

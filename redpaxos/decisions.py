@@ -14,11 +14,10 @@ class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True)
     - `json` is the text that was proposed, and `value` is read from it.
     - `ballot` is the round and the node of the ballot at which it was proposed.
     - `revision` is its position in the log: 1, 2, 3 and so on.
-    - `mine` is whether this request proposed the value; always False for a decision that was only read. Test it to find
-      the
-      winner: the decision itself is always truthy.
-    - `count` is the number of entries in a batch, on its first entry, which alone has the `id`; otherwise 0. It is
-      ignored when decisions are compared.
+    - `mine` is whether this request proposed the value. It is always False for a decision that was only read. Test
+      `mine` to find the winner, because the decision itself is always truthy.
+    - `count` is the size of the batch if this is a batch's first entry, and 0 otherwise. Only that first entry has the
+      `id`. `count` is ignored when decisions are compared.
 
     >>> decision = cluster.decide("primary", {"host": "db-7"})
     >>> decision.value, decision.mine

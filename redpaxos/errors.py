@@ -114,8 +114,9 @@ class NotAwaitedError(RejectedError, AttributeError):
 class NotDoneError(RedpaxosError):
     """The request was not executed, and never will be.
 
-    An earlier request with the same id may still have been executed. If this client sent one whose outcome is unknown,
-    it raises OutcomeUnknownError instead. The client of a restarted program has no record of such requests.
+    An earlier request with the same id may still have been executed. If this client sent such a request and does not
+    know its outcome, the client raises OutcomeUnknownError instead. The client of a restarted program has no record of
+    such requests.
     """
 
 
@@ -133,7 +134,7 @@ class OtherClusterError(NotDoneError):
 
 
 class OutcomeUnknownError(RedpaxosError):
-    """The request may have been executed, or may be later.
+    """The request may have been executed already, or may still be executed later.
 
     Retry it with `request_id` as its `id` to find out; it is never executed twice. `request_id` is empty if the request
     takes no id.

@@ -95,7 +95,10 @@ def _is_struct(kind: Any) -> bool:
 
 
 def _parts(name: str, value: Any, kind: Any) -> list[tuple[str, Any, Any]] | None:
-    """Return the name, value and type of each field or element; None unless the value is such a struct or list."""
+    """Return the name, value and type of each field or element.
+
+    Return None unless `kind` is a struct or a collection, and the value has that form.
+    """
     if get_origin(kind) is Annotated:
         kind, limits = get_args(kind)[:2]
         has_limit = isinstance(value, list | tuple) and limits.max_length

@@ -4,7 +4,7 @@ An exception that passes through `next()`, such as Ctrl-C or a timeout, finishes
 reports no more items, so a watch would appear to have missed nothing. The iteration cannot simply continue either,
 because the exception may have interrupted the delivery of an item.
 
-During a `next()`, every wait for the cluster also waits for a stop, which unwinds the generator.
+During a `next()`, a call of stop() interrupts any wait for the cluster, and unwinds the generator.
 """
 
 import inspect
@@ -85,7 +85,8 @@ class Iteration(Generator[T, None, None]):
     def stop(self) -> None:
         """End the iteration without an error; idempotent. Any thread or signal handler may call this.
 
-        It does not block. A blocked `next()` ends immediately; one that already has its item still returns it.
+        It does not block. A blocked `next()` ends immediately. A `next()` that already has its item still returns that
+        item.
         """
         self._stopped.finish()
 
@@ -111,7 +112,10 @@ def _wait_unless_stopped(
     reply: Reply[Any],
     timeout: float | None,
 ) -> None:
-    """Wait for the reply, or raise _Stopped. `outer_wait` is that of an event loop or of an enclosing iteration."""
+    """Wait for the reply, or raise _Stopped if the iteration is stopped first.
+
+    `outer_wait` is the wait function of an event loop or of an enclosing iteration, if there is one.
+    """
     wait = outer_wait or Reply.sleep
     began = time.monotonic()
     either: Reply[None] = Reply()

@@ -8,8 +8,8 @@
 - Keys are text of at most 1024 characters. Values are bytes; text is stored as UTF-8, and comes back as bytes.
 - Every command that changes anything gets the next revision: 1, 2, 3 and so on, over all keys.
 - A write is executed only once, even if messages are lost or duplicated. It raises RejectedError if it is invalid,
-  NotDoneError if it was not done, and OutcomeUnknownError if it may have been, the last two within `timeout` seconds. A
-  failed comparison is not an error.
+  NotDoneError if it was not done, and OutcomeUnknownError if it may have been. The last two are raised within `timeout`
+  seconds. A failed comparison is not an error.
 - A read raises RejectedError if it is invalid, and NotDoneError if there is no answer within `timeout` seconds.
 - Without a `timeout`, a call uses the client's timeout.
 """
@@ -231,7 +231,10 @@ class KeyValueStore(AdvisesOnNames, Described):
         return expect(self.call(Delete(checked_key(key), previous=previous), timeout), Deleted)
 
     def delete_prefix(self, prefix: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Deleted:
-        """Remove every key that begins with `prefix`, all at one revision. `count` of the result is their number."""
+        """Remove every key that begins with `prefix`, all at one revision.
+
+        The result's `count` is the number of keys removed.
+        """
         return expect(self.call(Delete(checked_key(prefix), prefix=True), timeout), Deleted)
 
     @_advising
@@ -278,9 +281,9 @@ class KeyValueStore(AdvisesOnNames, Described):
     ) -> Branch:
         """Atomically execute `then` if all conditions are true, and `otherwise` if not.
 
-        Each list has at most 128 entries. A transaction reads at most 2 MiB: a result beyond that has no items, and
-        `more` is true. `Expiring(Put(key, value), ttl=30)` writes a key with a TTL, here and in submit().
-        `KeepTtl(Put(key, value))` keeps the key's current TTL, and `GetTtl(key)` reads it.
+        Each list has at most 128 entries. A transaction reads at most 2 MiB. The result of a read beyond that limit has
+        no items, and its `more` is true. `Expiring(Put(key, value), ttl=30)` writes a key with a TTL, here and in
+        submit(). `KeepTtl(Put(key, value))` keeps the key's current TTL, and `GetTtl(key)` reads it.
         """
         for name, entries in (("conditions", conditions), ("then", then), ("otherwise", otherwise)):
             if not isinstance(entries, Sized):
@@ -314,7 +317,10 @@ class KeyValueStore(AdvisesOnNames, Described):
         return self._start(command, seconds, InterruptibleFuture())
 
     def hand_in(self, command: KeyValueCommand, reply: InterruptibleFuture[KeyValueResult], *, timeout: float) -> None:
-        """Start a command without a timeout, otherwise like submit(), and complete `reply` with its outcome."""
+        """Start a command as submit() does, and complete `reply` with its outcome.
+
+        The command itself never times out. `timeout` limits only the wait for room among the pending commands.
+        """
         self.session.await_room(timeout)
         self._start(command, FOREVER_SECONDS, reply)
 
@@ -343,7 +349,7 @@ class KeyValueStore(AdvisesOnNames, Described):
 
     @property
     def release(self) -> int:
-        """Return the cluster version as of the last response, such as 5 for 0.5; 1 before any response."""
+        """Return the cluster version as of the last response, such as 5 for 0.5. Before any response, return 1."""
         return self.session.thread.engine.connection.release
 
     def why_silent(self, advice: str) -> str:
@@ -371,7 +377,8 @@ class KeyValueStore(AdvisesOnNames, Described):
     def ttl(self, key: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> float | None:
         """Return a key's remaining TTL in seconds: `math.inf` without a TTL, and None if it does not exist.
 
-        Unless it is written, the key lasts at least that long from the start of this call. The read is linearizable.
+        Unless the key is written again, it lasts at least that long from the start of this call. The read is
+        linearizable.
         """
         return self._time_left(key, timeout).ttl
 
@@ -395,11 +402,11 @@ class KeyValueStore(AdvisesOnNames, Described):
     ) -> Found:
         """Return a page of the keys that begin with `prefix`, in code point order, as of one moment.
 
-        - With `end`, it has the keys from `prefix` up to, not including, `end`.
-        - A page has at most `limit` items, never over 1000 or about 256 KiB. If `more` is true, pass the last key as
-          `after` to continue.
+        - With `end`, the page has the keys from `prefix` up to but not including `end`.
+        - A page has at most `limit` items, and never more than 1000 items or about 256 KiB. If `more` is true, pass the
+          last key as `after` to continue.
         - With `descending` the last key comes first. For the next page, pass the last key as `end`.
-        - `revision` is that of the store: watch(prefix, revision + 1) yields what has changed since.
+        - The page's `revision` is the store's revision, so watch(prefix, revision + 1) yields what has changed since.
         """
         check_type("limit", limit, int)
         check_type("descending", descending, bool)
@@ -448,12 +455,14 @@ class KeyValueStore(AdvisesOnNames, Described):
         - It begins at `from_revision`, or with the first change after the call.
         - It waits for further changes, forever or until none has arrived for `timeout` seconds.
         - Without `timeout` it survives any outage once it has begun. Without `from_revision`, this call itself reads
-          the revision, for which it waits the client's timeout, or with `timeout=math.inf` forever.
-        - `stop()` of the result ends it from any thread, perhaps between two changes of one revision.
+          the current revision. That read waits up to `timeout` or three seconds, whichever is longer, and forever with
+          `timeout=math.inf`. Without `timeout`, it waits up to the client's timeout.
+        - Any thread can end it by calling the iterator's `stop()`. It might then end between two changes of one
+          revision.
 
         Raises HistoryLostError if changes that it may have missed are no longer kept. Raises NotDoneError if the
-        cluster does not answer when the timeout expires, up to three seconds later. After any exception, including
-        Ctrl-C, each further `next()` raises RejectedError.
+        timeout expires and the cluster does not answer. That error can come up to three seconds after the timeout.
+        After any exception, including Ctrl-C, each further `next()` raises RejectedError.
         """
         timeout = to_seconds(timeout)
         key = checked_key(prefix)

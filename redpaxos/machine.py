@@ -26,7 +26,7 @@ or attrs object in a field.
   after each call, and a change causes a warning or a rejection. Once a table has caused a warning and has over 1,000
   items, only its size is compared. The warning stays in `status` until the node restarts.
 - A call that only adds entries to such a dict and returns None is run again, and is rejected unless it then writes
-  nothing and returns None. A method that passes is not repeated for that dict until the node restarts.
+  nothing and returns None. A method that passes this check is not repeated for that dict until the node restarts.
 - An upper-case table of over 100 items is compared whole after a call that does more than look things up in it, such as
   passing it to your own function. Annotate a constant as `ClassVar` to save that time.
 - All entries of a dict are compared after `values()` or `items()`. Any other field is compared whole, even after one
@@ -40,15 +40,16 @@ or attrs object in a field.
 - A new `NotRequired` key of a `TypedDict` is missing from existing values, and is kept after a rollback.
 - A new item of a `NamedTuple` or an `array_like` Struct gets its default. After a rollback, values that have it are
   unreadable.
-- An immutable `Final` literal follows the code. Other `Final` or upper-case literals do so until a method changes them.
-  Literals may use operators, comprehensions, pure built-ins, `math`, `Decimal`, dates, enums, rows without
-  `__post_init__`, and names of other literals, also imported ones. Any other value is stored. Without the source file,
-  only None, booleans, enum members, integers below 100,000 and sequences or sets of these count as literals.
-- A row's attribute that the code lacks stays in a copy from `replace()`, `evolve()`, `copy()` or `deepcopy()`. While
-  such attributes are stored, calls run under `sys.setprofile()`, which is slower, and `msgspec.structs.replace` is
-  rebound to an equivalent Python function.
-- Unreadable rows are isolated only in a top-level dict, list or set. Any other field is unreadable as a whole, and so
-  is a field whose rows are all unreadable.
+- An immutable `Final` literal always takes its value from the current code. Other `Final` or upper-case literals do so
+  until a method changes them. Literals may use operators, comprehensions, pure built-ins, `math`, `Decimal`, dates,
+  enums, rows without `__post_init__`, and names of other literals, including imported ones. Any other value is stored.
+  Without the source file, only None, booleans, enum members, integers below 100,000 and sequences or sets of these
+  count as literals.
+- A row may have stored attributes that the current code does not declare. They are kept in a copy made by `replace()`,
+  `evolve()`, `copy()` or `deepcopy()`. While such attributes are stored, calls run under `sys.setprofile()`, which is
+  slower, and `msgspec.structs.replace` is rebound to an equivalent Python function.
+- In a field that is a dict, list or set, an unreadable row does not affect the other rows. In any other field, it makes
+  the whole field unreadable. A field whose rows are all unreadable is also unreadable as a whole.
 - A node that cannot import the class, or refuses it, starts only if it has stored changes of the class. Keys and locks
   keep working. If no node can run the class, its calls are rejected. A standby worker notices the error only when it
   takes over. A node that cannot load a low-level state machine never starts.
@@ -115,8 +116,9 @@ class MachineClient(Described):
         Raises CommandRaisedError if the machine raised, even RecursionError or SystemExit, or did not return bytes.
         MemoryError, OSError and subclasses such as TimeoutError stop the node instead.
 
-        Every node must raise the same type of exception, though the text may differ. If only one node raises, it stops
-        with `state differs`. An error is slower than a result, because the leader first compares the nodes' states.
+        Every node must raise the same type of exception, though the text may differ. If only one node raises, that node
+        stops with `state differs`. An error is slower than a result, because the leader first compares the nodes'
+        states.
         """
         thread = self._session.thread
         # The machine may hold something that lasts as long as the session.
@@ -144,16 +146,16 @@ class MachineClient(Described):
     ) -> T:
         """Return an object with the public methods of a replicated class. Threads may share it. It has no fields.
 
-        `consistency` is that of the reads. Arguments that do not fit their annotations raise RejectedError, which is
-        also a TypeError.
+        `consistency` applies to the `@read` methods. Arguments that do not fit their annotations raise RejectedError,
+        which is also a TypeError.
 
         Arguments and results are copies of the annotated type. Under `Any`, a tuple arrives as a list and a dataclass
         as a dict. Integers are limited to 64 bits, pytz zones become fixed offsets, and undeclared private attributes
         are not sent.
 
-        A method's exception keeps its message, `args` and attributes if the caller has imported its class. It is also
-        a CommandRaisedError, or a RejectedError if a `@read` method raised it. A call is rejected, and changes nothing,
-        in these cases:
+        A method's exception keeps its message, `args` and attributes if the caller has imported its class. The
+        exception is also a CommandRaisedError, or a RejectedError if a `@read` method raised it. A call is rejected,
+        and changes nothing, in these cases:
 
         - An argument or result cannot be sent without loss.
         - A change cannot be stored, or a `@read` method changes a field.

@@ -1,7 +1,7 @@
 """Reconstruct, in the caller's process, an exception that a method of a replicated class raised.
 
-The copy is an instance of two classes: the exception's own, and the redpaxos error that says whether the call ran.
-It has the text, the `args` and the attributes of the original (paxos/machines/classes/exceptions.py). No module is
+The copy is an instance of two classes: the exception's own class, and the redpaxos error that says whether the call
+ran. It has the text, the `args` and the attributes of the original (paxos/machines/classes/exceptions.py). No module is
 imported for it, and no constructor is called.
 """
 
@@ -26,13 +26,15 @@ _PLAIN = "_redpaxos_plain"
 
 
 def also(kind: type[Exception], error: RedpaxosError) -> RedpaxosError:
-    """Return a copy of a redpaxos error that `except kind` also catches."""
+    """Return a copy of a redpaxos error that is also an instance of `kind`, so that `except kind` catches it."""
     both = _joined(kind, error, str(error), [])
     return error if both is None else both
 
 
 def copy_of(raised: Raised, details: Details | None, error: RedpaxosError, replicated: type) -> RedpaxosError:
-    """Reconstruct an exception from a method of `replicated`, as an instance of both its class and `error`'s.
+    """Reconstruct an exception that a method of `replicated` raised.
+
+    The result is an instance of both the exception's class and the class of `error`.
 
     Return just `error` if this process has none of the exception's classes. Nodes of release 4 send no details.
     """
@@ -62,8 +64,8 @@ def _member(details: Details, group_error: RedpaxosError, replicated: type) -> R
 def _known_classes(raised: Raised, details: Details | None, replicated: type) -> list[type[Exception]]:
     """Return the candidate classes for an exception in this process, best match first.
 
-    The best match has the same module and name. Next is a class of that name in or next to the replicated class, whose
-    module may have another name on the nodes. The exception's base classes come last.
+    The best match has the same module and name. Next is a class of the same name in the replicated class or in its
+    module, because that module may have another name on the nodes. The exception's base classes come last.
     """
     classes = [_loaded(module, name) for module, name in details.classes] if details else []
     bases = replicated.__mro__
@@ -122,7 +124,7 @@ def _fill(copy: RedpaxosError, kind: type, details: Details) -> None:
 
 
 class _Copy(Exception):  # noqa: N818 - it is never raised under this name.
-    """The first base of every copy, whose methods therefore replace those of the exception's own class."""
+    """The first base class of every copy. Its methods therefore override those of the exception's own class."""
 
     def __getattribute__(self, name: str) -> Any:
         # A class-level default must not be mistaken for a value that was lost in transit.

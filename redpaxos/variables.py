@@ -45,7 +45,7 @@ def warn_of_unknown_variables() -> None:
 
 
 def command_line_warnings(command_options: Collection[str]) -> list[str]:
-    """Return a warning for each unknown variable, which then counts as reported.
+    """Return a warning for each unknown variable, and mark those variables as reported.
 
     `command_options` are the variables for the options of single commands, without the prefix.
     """

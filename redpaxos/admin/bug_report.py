@@ -74,7 +74,10 @@ def server_findings(address: Address, cluster: str, servers: object) -> dict[str
 
 
 def redact_credentials_command(text: str, servers: object) -> str:
-    """Remove the credentials command's first word from a message, since it may be a misplaced `PASSWORD=…`."""
+    """Remove the first word of the credentials command from a message.
+
+    That word may be a misplaced `PASSWORD=…`.
+    """
     if isinstance(servers, WithLogin) and servers.command:
         return text.replace(f"the login command {servers.command[0]}", "the login command")
     return text

@@ -46,7 +46,7 @@ def priority_advice(health: Health) -> str:
 
 
 def _could_replace(follower: Report, leader: Report, health: Health) -> bool:
-    """Return whether a higher priority would make this node the leader, over a different link to Redis."""
+    """Return whether the follower would lead if it had a higher priority, and has a different link to Redis."""
     # A node without a priority has no proposer, or is configured never to lead.
     if not follower.priority or health.why_not_ready(follower.node):
         return False
@@ -56,7 +56,7 @@ def _could_replace(follower: Report, leader: Report, health: Health) -> bool:
 
 
 def _share_a_link(one: Report, other: Report) -> bool:
-    """Return whether two nodes reach the same addresses from the same host, so that only their load can differ."""
+    """Return whether two nodes reach the same addresses from the same host. If so, only their load can differ."""
     addresses = {server.address for server in one.servers}
     return one.machine == other.machine and addresses == {server.address for server in other.servers}
 

@@ -47,7 +47,7 @@ _NOT_REPORTED = "not reported by the server"
 
 
 class Finding(NamedTuple):
-    """The result of one check. "failed" means that a node would not work; with a "warning" it still would."""
+    """The result of one check. "failed" means that a node would not work, and "warning" that it would still work."""
 
     check: str
     verdict: Literal["ok", "warning", "failed", "unknown"]
@@ -162,7 +162,7 @@ def _tls(socket: Any, settings: dict[str, Any]) -> Finding:
 
 
 def _commands(server: Address) -> tuple[Finding, bool]:
-    """Return which commands are allowed, and whether PSUBSCRIBE is."""
+    """Return a finding about the commands that the server allows, and whether it allows PSUBSCRIBE."""
     channel = _private_channel()
     for command in (("PUBLISH", channel, ""), ("SUBSCRIBE", channel)):
         if refusal := _refusal(server, *command):
@@ -262,7 +262,10 @@ def _facts(server: Address) -> dict[str, str]:
 
 
 def _fields(reply: Any) -> dict[str, str]:
-    """Return the fields of a reply: INFO has lines of `name:value`, and the others a list of names and values."""
+    """Return the fields of a reply.
+
+    INFO replies with lines of `name:value`. The other commands reply with a list of names and values.
+    """
     if isinstance(reply, bytes):
         lines = (line.partition(b":") for line in reply.splitlines())
         return {_text(name): _text(value) for name, _, value in lines}

@@ -185,7 +185,7 @@ class Health:
         return f"nodes were started with different --members and ignore each other: {shown}"
 
     def awaiting_admission(self, reports: list[Report]) -> str:
-        """Describe which of these nodes await admission and which nodes they need, or return an empty string."""
+        """Describe which nodes await admission, and whom each is waiting for. Return an empty string if none does."""
         unadmitted = [report for report in reports if report.awaits_admission]
         for report in unadmitted:
             if report.membership.number:
@@ -220,7 +220,7 @@ class Health:
         return self.release > FIRST_RELEASE or bool(self.end_slot or self.leader) or has_promised or has_first_release
 
     def release_line(self) -> str:
-        """Describe the cluster version, and what delays finalization if some node runs a later release."""
+        """Describe the cluster version. If a node runs a later release, add what delays finalizing the upgrade."""
         if not self.has_begun:
             return "the cluster has not been bootstrapped, according to the nodes that respond"
         line = f"the cluster runs as 0.{self.release}"
@@ -263,8 +263,8 @@ class Health:
         """Return why a responding node is not ready, or an empty string if it is.
 
         The node's own report suffices, and other reports can only add reasons. A node needs neither a leader nor other
-        members to be ready, because they may not be started until it is ready. It is not ready if the cluster is
-        working without it.
+        members to be ready, because a deployment might start the other members only after this node is ready. However,
+        a node is not ready if the cluster is working without it.
         """
         own = self.nodes[name]
         refusing = [report for report in self.reports if report is not own and name in report.refused_members]
@@ -299,7 +299,10 @@ class Health:
         return f"it is {behind} slots behind" if behind > _BEHIND_SLOTS else ""
 
     def _why_leaderless(self, own: Report) -> str:
-        """Return why a node without a known leader is not ready, or an empty string if there may be no leader."""
+        """Return why a node that knows no leader is not ready.
+
+        Return an empty string if the cluster might simply have no leader.
+        """
         if own.refused_leader:
             return f"it rejects messages from the leader {own.refused_leader}"
         # The leader is empty if the node's proposer knows of no leader, and None if the node has no proposer.
@@ -329,7 +332,7 @@ class Health:
         return unreadable or self.awaiting_admission([own]) or self.why_not_ready(name) or self._why_behind(own)
 
     def _why_stopped(self, name: str) -> str:
-        """Return advice if a node notified a peer that it stopped because of a stale store, or an empty string."""
+        """Return advice if the node told a peer that it was stopping because of a stale store, or an empty string."""
         store = next((report.old_copies[name] for report in self.reports if name in report.old_copies), "")
         if not store:
             return ""
@@ -343,11 +346,11 @@ class Health:
         return "if too few data directories remain for a quorum, restore a backup into a new cluster"
 
     def slots_behind(self, report: Report) -> int | None:
-        """Return how many chosen slots a node has not learned; None if it has no learner."""
+        """Return how many chosen slots a node has not learned, or None if it has no learner."""
         return None if report.slots is None else max(self.end_slot, report.known_end) - report.slots
 
     def missing(self, waiting: Collection[str] = ()) -> dict[str, str]:
-        """Return the reason for each member that is not participating, or that is delaying bootstrap.
+        """Map each member that is not participating, or is delaying bootstrap, to the reason.
 
         `waiting` names the nodes that run on an empty directory and are waiting to join.
         """
@@ -396,7 +399,10 @@ class Health:
         return [lines[name] for name in sorted(lines)]
 
     def load_notes(self) -> Iterator[str]:
-        """Yield a line for each node's queued published proposals, overload, closed subscriptions and repairs."""
+        """Yield a line for each sign of load on a node.
+
+        The signs are queued proposals, proposals rejected due to overload, closed subscriptions and repaired rows.
+        """
         for report in self.reports:
             if report.queued_proposals:
                 yield f"{report.node} has published proposals queued: {report.queued_proposals:,}"
@@ -551,7 +557,10 @@ def _why_not_bootstrapping(report: Report) -> str:
 
 
 def _other_versions(reports: list[Report]) -> str:
-    """List the members whose messages these nodes cannot decode, with their wire versions, or return ""."""
+    """List the members whose messages these nodes cannot decode, and the wire version of each.
+
+    Return an empty string if there are no such members.
+    """
     found = {node: version for report in reports for node, version in report.other_versions.items()}
     versions = ", ".join(f"{node} has another wire version, {version}" for node, version in sorted(found.items()))
     return f"{versions}: upgrade the older side" if versions else ""

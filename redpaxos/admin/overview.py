@@ -1,7 +1,7 @@
 """Build the tables that show a whole cluster's state, for the status page and for `status`.
 
-Every table cell is a string, which both display unchanged. The status page is the web page that a node serves with
-`--http`.
+Every table cell is a string, which the page and the command display unchanged. The status page is the web page that a
+node serves with `--http`.
 """
 
 import math
@@ -54,7 +54,7 @@ _NODE_NOTE = (
 
 
 class _Sighting(NamedTuple):
-    """When a lock's holder was first seen, and whether it had only just acquired the lock."""
+    """The time at which a lock's holder was first seen, and whether the holder had only just acquired the lock."""
 
     at: float
     is_acquisition: bool

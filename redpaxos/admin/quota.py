@@ -23,7 +23,7 @@ class Usage(NamedTuple):
 
     @property
     def is_full(self) -> bool:
-        """Whether there is too little space for any new key, or for the last write that was rejected."""
+        """Whether the free space is too small for a new key, or too small for the most recently rejected write."""
         free_bytes = self.quota_bytes - self.state_bytes
         return bool(self.quota_bytes) and (self.is_rejecting or free_bytes <= KEY_OVERHEAD_BYTES)
 
@@ -40,7 +40,7 @@ class Usage(NamedTuple):
 
     @property
     def percent(self) -> int:
-        """How much of the quota is used, rounded down; 0 without a quota."""
+        """The percentage of the quota that is used, rounded down. It is 0 if there is no quota."""
         return 100 * self.state_bytes // self.quota_bytes if self.quota_bytes else 0
 
     @property

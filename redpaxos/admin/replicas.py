@@ -1,4 +1,4 @@
-"""Warn when acceptors have deleted votes, and too few of the nodes that keep that data are running."""
+"""Warn when acceptors have deleted old votes, and too few running nodes hold the data from those votes."""
 
 from redpaxos.admin.health import Health, NodeWarning
 

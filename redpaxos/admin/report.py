@@ -45,7 +45,7 @@ class Server(Struct, frozen=True):
 
 
 class NodeStatus(TypedDict):
-    """An object in the `nodes` of the cluster's status."""
+    """One element of `nodes` in the cluster's JSON status."""
 
     node: str
     """The node's name."""

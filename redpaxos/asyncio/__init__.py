@@ -6,8 +6,8 @@
         async with cluster.lock("invoices") as lock:
             await cluster.kv.txn([lock.guard], [Put("invoice/7", b"paid")])
 
-No call occupies a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting immediately: it leaves
-the queue for a lock, and any other request that it made may be executed, now or later.
+No call occupies a thread, so a thousand tasks may wait for locks. A cancelled task stops waiting immediately. If it was
+waiting for a lock, it leaves the queue. Any other request that it made might still be executed, now or later.
 
     lock      a lock for tasks
     leader    runs a coroutine on one of many processes
@@ -162,7 +162,10 @@ class Client(RecipeFactories):
 
     @property
     def cluster_id(self) -> str:
-        """Return the id of the only cluster that this client trusts; empty until one is given or a cluster answers."""
+        """Return the id of the only cluster that this client trusts.
+
+        If no id was given, this is empty until a cluster answers.
+        """
         return self._wrapped.cluster_id
 
     @property
@@ -178,7 +181,7 @@ class Client(RecipeFactories):
     def on_ephemeral_lost(self, callback: Callable[[], object]) -> Callable[[], None]:
         """Call `callback()` on the running event loop each time this client's ephemeral keys are lost.
 
-        It may be a coroutine function. Returns a function that removes the callback.
+        The callback may be a coroutine function. Returns a function that removes the callback.
         """
         check_callback(callback)
         return self._wrapped.on_ephemeral_lost(_Tasks().bind(callback))
@@ -263,7 +266,10 @@ class _Connecting:
         return Client(await in_thread(self._connect, methodcaller("close")))
 
     async def __aenter__(self) -> Client:
-        """Connect. This object stores only one client for `__aexit__`, so a concurrent `async with` is rejected."""
+        """Connect, and return the client.
+
+        A concurrent `async with` is rejected, because this object stores only one client for `__aexit__`.
+        """
         client = await self
         if self._client is not None:
             await client.close()

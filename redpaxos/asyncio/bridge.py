@@ -106,10 +106,11 @@ def _settle(settled: "asyncio.Future[None]") -> None:
 
 
 class _Worker(greenlet):
-    """The greenlet that runs one call. Each switch returns the future and timeout to wait for, or the call's result.
+    """The greenlet that runs one call.
 
-    It switches back to its `parent`, so the task sets `parent` before each switch. A task does not always run on the
-    same greenlet: an eager task starts on its creator's greenlet.
+    Each switch to it returns either the call's result, or a future to wait for and a timeout. The greenlet switches
+    back to its `parent`, so the task sets `parent` before each switch. A task does not always run on the same greenlet:
+    an eager task starts on its creator's greenlet.
     """
 
     def __init__(self, function: Callable[[], object]) -> None:
@@ -121,7 +122,10 @@ class _Worker(greenlet):
         self.gr_context = self.context
 
     def adopt(self) -> bool:
-        """Become a child of the running greenlet. Returns False on another thread, which cannot switch to this one."""
+        """Make the running greenlet this one's parent.
+
+        Return False if the caller is on another thread, because that thread cannot switch to this greenlet.
+        """
         try:
             self.parent = getcurrent()
         except ValueError:
@@ -165,7 +169,8 @@ async def run_in_greenlet(function: Callable[[], T]) -> T:
 async def wait_despite_cancellation(wait: Callable[[], object]) -> None:
     """Wait for a function to return, ignoring cancellation. The function must enforce its own timeout.
 
-    The caller re-raises its cancellation afterwards. One shield is not enough, because anyio cancels at every `await`.
+    The caller re-raises its cancellation afterwards. A single asyncio.shield() is not enough, because anyio cancels at
+    every `await`.
     """
     waiting = asyncio.create_task(run_in_greenlet(wait))
     while not waiting.done():
@@ -244,7 +249,7 @@ class AsyncItems(AsyncGenerator[T, None]):
 
 @never_ends_silently
 def _lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
-    """Yield the items of begin(), which is called in the first step because it may wait too."""
+    """Yield the items of begin(). It can block too, so it is not called until the first item is requested."""
     yield from begin()
 
 

@@ -31,7 +31,7 @@ from redpaxos.rpc.futures import Reply, wait_for
 class Term(Struct, frozen=True):
     """One period of leadership, as in `redpaxos.locks.Term`. When `stop` is set, the work's task is cancelled.
 
-    So the work need not check it::
+    The work therefore need not check `stop`::
 
         async def index(term):
             while True:
@@ -108,7 +108,7 @@ class Leader(AsyncWrapper[locks.Leader]):
         self._cancel_campaign()
 
     def _cancel_campaign(self) -> None:
-        """Cancel the campaign's task, which resigns only after the work has finished."""
+        """Cancel the campaign's task. The task resigns only after the work has finished."""
         # If the cluster is unreachable, the task is still waiting for a response, and must not outlive the `with`.
         campaign = self._campaign()
         if campaign is not None:

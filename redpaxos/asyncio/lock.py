@@ -1,7 +1,7 @@
 """Async wrappers for locks and for the recipes that are built on them.
 
-A lock identifies its caller by the task and by the task's flows (locks/callers.py), including flows inherited from the
-contexts that the task's context was copied from.
+A lock identifies its caller by the task and by the task's flows. A *flow* represents one `contextvars` context
+(locks/callers.py). A task's context is a copy of another context, so the task also inherits the flows of that context.
 """
 
 import asyncio
@@ -179,20 +179,23 @@ class Lock(AsyncWrapper[locks.Lock]):
 
     @property
     def token(self) -> int:
-        """Return the fencing token, which is higher than that of every earlier holder; 0 while the lock is not held."""
+        """Return the fencing token, or 0 while the lock is not held.
+
+        The token is higher than that of every earlier holder.
+        """
         return self._wrapped.token
 
     @property
     def guard(self) -> Condition:
         """Return a condition for `kv.txn()` that is true only while the lock is held.
 
-        Raises RejectedError before it is acquired.
+        Raises RejectedError if the lock has not been acquired yet.
         """
         return self._wrapped.guard
 
     @property
     def lost(self) -> Event:
-        """Return an event that is set when the holder must stop, before the cluster can give the lock to another."""
+        """Return an event that is set when the holder must stop, before anyone else can acquire the lock."""
         return Event(self._wrapped.lost)
 
     def release_nowait(self) -> None:
@@ -217,7 +220,10 @@ class Lock(AsyncWrapper[locks.Lock]):
         return locked
 
     async def __aenter__(self) -> Self:
-        """Acquire the lock, and tie it to this `async with`, so that the end of the block releases it in any task."""
+        """Acquire the lock for this `async with`.
+
+        The end of the block releases it, even if that runs in another task.
+        """
         lock = self._wrapped
         block = lock._begin_block(self)  # noqa: SLF001 - the lock that this wraps, as below.
         try:

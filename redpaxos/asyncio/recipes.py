@@ -28,7 +28,7 @@ class SharedLock(Lock):
     _wrapped: recipes.Semaphore | recipes.ReadLock | recipes.WriteLock
 
     async def holders(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> list[Claim]:
-        """Return the claims that hold it, the oldest first. claims() also includes the waiters."""
+        """Return the claims that hold the lock, oldest first. Use claims() to include the waiters."""
         return await run_in_greenlet(partial(self._wrapped.holders, timeout=timeout))
 
 
@@ -159,7 +159,7 @@ class Ids(AsyncWrapper[recipes.Ids]):
 class Barrier(AsyncWrapper[recipes.Barrier]):
     """A reusable barrier for `parties` callers.
 
-    A task that is cancelled counts as one that died::
+    A cancelled task is treated like a caller that has died::
 
         await cluster.barrier("start", 8).wait(timeout=60)
     """
@@ -193,7 +193,10 @@ class Party(AsyncWrapper[recipes.Party]):
 
     @property
     def lost(self) -> Event:
-        """Return an event that is set before the others can see this member leave. Then call join() again."""
+        """Return an event that is set when membership is lost, before the other members can notice.
+
+        Call join() again after it is set.
+        """
         return Event(self._wrapped.lost)
 
     @property

@@ -11,13 +11,13 @@ _EXPLICIT_SOURCES = (ParameterSource.COMMANDLINE, ParameterSource.ENVIRONMENT)
 
 
 def alias_options(parameters: list[click.Parameter]) -> list[click.Option]:
-    """Return a hidden copy of each option that has an alias, under that name."""
+    """Return a hidden copy of each option that has an alias. The copy is named after the alias."""
     options = {parameter.name: parameter for parameter in parameters if isinstance(parameter, click.Option)}
     return [_renamed(options[name], alias) for alias, name in ALIASES.items() if name in options]
 
 
 def merge_aliases(context: click.Context) -> None:
-    """Move the value of each alias to its option. A flag overrides a variable under either name."""
+    """Move the value of each alias to its option. A flag overrides a variable, whichever name each of them uses."""
     for alias, name in ALIASES.items():
         if alias not in context.params:
             continue

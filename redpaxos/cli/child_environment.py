@@ -21,7 +21,8 @@ _MFD_CLOEXEC = 1
 def environment_of(cluster: Cluster) -> dict[str, str]:
     """Return the environment variables that connect a command to the same cluster as this process.
 
-    They cover options from every source. Paths are absolute, because the command may change its directory.
+    The variables include every connection option, wherever it was set. Paths are absolute, because the command may
+    change its directory.
     """
     from redpaxos.config import variable_of
 

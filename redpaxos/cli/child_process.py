@@ -226,7 +226,7 @@ def _children() -> Iterator[int]:
 
 
 def _is_credentials_process(process: int) -> bool:
-    """Return whether a child is this process's --credentials-command, or an agent that it left running.
+    """Return whether a child is this process's --credentials-command, or an agent started by that command.
 
     Neither is related to the lock. Only these children have SERVER_VARIABLE in their environment.
     """
@@ -250,7 +250,10 @@ def foreground_group() -> int | None:
 
 
 def die_with(parent: int) -> Callable[[], None] | None:
-    """Return a function that has the kernel kill the calling child when its parent dies, or None if not on Linux."""
+    """Return a function for a child to call, so that the kernel kills the child when `parent` dies.
+
+    Return None on systems other than Linux.
+    """
     if sys.platform != "linux":
         return None
     libc = ctypes.CDLL(None)

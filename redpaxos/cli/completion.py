@@ -10,6 +10,6 @@ class BashCompletion(BashComplete):
     """
 
     def get_completion_args(self) -> tuple[list[str], str]:
-        """Return the complete arguments without each `=`, and the word to complete."""
+        """Return the finished arguments, with every `=` word removed, and the word that is being completed."""
         arguments, incomplete = super().get_completion_args()
         return [word for word in arguments if word != "="], incomplete

@@ -67,7 +67,10 @@ class OneLineGroup(click.Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Find the command. For an unknown name, suggest a matching subcommand or the equivalent of etcdctl's."""
+        """Find the command.
+
+        For an unknown name, suggest a subcommand of that name, or the equivalent of an etcdctl command of that name.
+        """
         try:
             return super().resolve_command(ctx, args)
         except click.UsageError as error:
@@ -104,7 +107,7 @@ class OneLineGroup(click.Group):
 
 
 def exit_code_of(error: Exception) -> ExitCode | None:
-    """Return the exit code for a library exception, or None for any other exception, which is a bug."""
+    """Return the exit code for a library exception. Any other exception is a bug, and the result is None."""
     from redpaxos.actors.storage.base import StorageError
     from redpaxos.errors import (
         LockLostError,

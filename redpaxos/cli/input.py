@@ -117,8 +117,9 @@ def _json_in(content: bytes) -> Any:
 def _is_wrapped_json(text: str) -> bool:
     """Return whether JSON follows a comment or a code fence.
 
-    A bracket is not enough, because Markdown and TOML can have one there too. The text must continue with the first key
-    of an object, with a complete JSON value followed only by more wrapping, or with a million characters of a value.
+    A bracket is not enough, because Markdown and TOML can have one there too. One of three things must follow: the
+    first key of an object, a complete JSON value with only comments or fences after it, or the first million characters
+    of a JSON value.
     """
     wrapping = _WRAPPING.match(text)
     start = wrapping.end() if wrapping else 0

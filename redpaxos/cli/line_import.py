@@ -36,7 +36,10 @@ class _Tally:
         self._advance = advance
 
     def collect(self, *, waits: bool = False) -> None:
-        """Count pending lines up to the first that failed or, without `waits`, the first that is still in flight."""
+        """Count the pending lines that are committed, in order, and stop at the first that failed.
+
+        With `waits`, wait for the lines that are still in flight. Otherwise stop at the first of them.
+        """
         while self.pending:
             _, future = self.pending[0]
             if not (waits or future.done()) or future.exception() is not None:
@@ -54,7 +57,10 @@ class _Tally:
 def import_lines(
     path: str, import_id: str | None, if_last_revision: int | None, cluster: Cluster, timeout: float, *, as_json: bool
 ) -> int:
-    """Append the lines that no earlier run with this id has appended, print a summary, and return the exit code."""
+    """Append the file's lines, print a summary, and return the exit code.
+
+    Lines that an earlier run with the same id has appended are skipped.
+    """
     if import_id is not None and len(import_id) > ID_CHARACTERS:
         raise click.BadParameter(f"with --lines it has at most {ID_CHARACTERS} characters", param_hint="--id")
     with _open(path) as stream:

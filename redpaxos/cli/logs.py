@@ -56,8 +56,8 @@ class _TextLines(logging.Formatter):
 class FoldingHandler(logging.StreamHandler[TextIO]):
     """A log handler that writes a warning immediately, and collapses its repetitions.
 
-    For the next few seconds (a *burst*), the handler only counts the same warning. It then writes it once, with the
-    count.
+    For the next few seconds (a *burst*), the handler counts repetitions of the warning instead of writing them. It then
+    writes the warning once more, with the count.
     """
 
     def __init__(self, stream: TextIO, formatter: logging.Formatter | None = None) -> None:
@@ -115,7 +115,7 @@ class _CurrentStderr:
 def start_logging(handler: logging.Handler, level: str) -> None:
     """Send the process's log records of this level and above to the handler.
 
-    Only redpaxos logs at the debug level, because other libraries may log commands and their arguments there.
+    Only redpaxos logs at the debug level, because other libraries may log commands and their arguments at that level.
     """
     number = logging.getLevelNamesMapping()[level.upper()]
     handler.setLevel(number)

@@ -120,7 +120,7 @@ class Cluster(NamedTuple):
 
 
 class Text(click.types.StringParamType):
-    """Text that is valid UTF-8, which shell arguments need not be."""
+    """A parameter that must be valid UTF-8. A shell can pass arguments that are not."""
 
     name = "text"
 
@@ -421,7 +421,10 @@ def _load_config(context: click.Context, parameter: click.Parameter, value: str 
 
 
 def place_in_file(error: click.BadParameter) -> str:
-    """Return the configuration file, key and value that caused this error, or "" if the value is from elsewhere."""
+    """Return the configuration file, key and value that caused this error.
+
+    Return an empty string if the value did not come from the file.
+    """
     context = error.ctx
     parameter = error.param
     if context is None or parameter is None or parameter.name is None:

@@ -116,7 +116,7 @@ def print_result(record: Any, text: str, *, as_json: bool) -> None:
 
 
 def _print_json_text(text: bytes) -> None:
-    """Print JSON on one line, replacing its line breaks, which are never inside a string, with spaces.
+    """Print JSON on one line. Line breaks become spaces, which is safe because a JSON string cannot contain one.
 
     On a terminal, control characters are replaced with JSON escapes.
     """

@@ -50,9 +50,9 @@ class CheckedCommand(click.Command):
 def split_names(context: click.Context, parameter: click.Parameter, value: tuple[str, ...]) -> tuple[str, ...]:
     """Split each comma-separated list of names and join the lists, unless the last one overrides the others.
 
-    The last list overrides if it repeats a name from every earlier list: scripts override an option by appending it,
-    whereas the parts of one list have distinct names. A duplicate within one list is probably a typo, so it is kept and
-    rejected later.
+    The last list overrides the others if it shares a name with each of them. Scripts override an option by appending
+    it, and such a list usually repeats a name. Lists that are meant to be joined have distinct names. A duplicate
+    within one list is probably a typo, so it is kept and rejected later.
     """
     lists = [[name.strip() for name in text.split(",")] for text in value]
     names: list[str] = []

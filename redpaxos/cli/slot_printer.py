@@ -2,8 +2,8 @@
 
 As text, operations of the key-value store look like arguments of `redpaxos kv`; as JSON, like operations of `kv txn`.
 
-The action that opens a session does not contain its number: the nth session opened gets number n. The
-*machine* of an operation is the state machine that executes it.
+The action that opens a session does not contain the session's number. Sessions are numbered in the order in which they
+are opened. The *machine* of an operation is the state machine that executes it.
 """
 
 import base64
@@ -23,7 +23,7 @@ from redpaxos.rpc.log_reader import LoggedCommand, LoggedSlot
 
 
 class SlotPrinter:
-    """Prints slots in order, and numbers sessions as long as it has seen all of them being opened."""
+    """Prints slots in order. It shows the number of a new session only if it has seen every earlier session open."""
 
     def __init__(self, first_slot: int, *, as_json: bool) -> None:
         self._as_json = as_json
@@ -96,7 +96,7 @@ def _operation_text(machine: str, command: Any) -> str:
 
 
 def _operations(operations: Operations) -> Iterator[dict[str, Any]]:
-    """Yield a record for each of a session's operations. One without a machine only keeps the session alive."""
+    """Yield a record for each of a session's operations. An operation without a machine is a keep-alive."""
     # A session numbers its operations, and `operations.number` is the number of the first in this action.
     for number, body in enumerate(operations.bodies, operations.number):
         place = {"session": operations.session, "number": number}

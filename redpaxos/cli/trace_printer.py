@@ -77,7 +77,10 @@ def print_trace(
 def _selected(
     listener: Listener, notices: "_Notices", selection: Selection, count: int | None
 ) -> Iterator[ProtocolEvent | None]:
-    """Yield the selected events, up to `count`. Also yield None a few times a second, to reveal pauses."""
+    """Yield the selected events, up to `count`.
+
+    Also yield None a few times a second, so that the caller can detect pauses.
+    """
     taken_count = 0
     check_at = 0.0
     while True:
@@ -97,7 +100,7 @@ def _selected(
 def _print_diagrams(events: Iterator[ProtocolEvent | None], decoder: EventDecoder) -> None:
     """Collect events, and print a sequence diagram when it is full, at a pause, and at the end.
 
-    A None among the events is only an opportunity to detect a pause.
+    A None in place of an event only triggers the check for a pause.
     """
     rows: list[ProtocolEvent] = []
 
@@ -136,7 +139,7 @@ def _check_reader() -> None:
 
 
 class _Notices:
-    """Reports why events may be missing, once per occurrence of each reason."""
+    """Reports why events may be missing. A reason is reported when it arises, and not repeated while it lasts."""
 
     def __init__(self, cluster: str, transport: ServerTransport, listener: Listener) -> None:
         self._cluster = cluster

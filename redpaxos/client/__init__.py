@@ -62,9 +62,9 @@ class Client(Described):
 
     - Any number of threads may share it. A forked process cannot use it, and must connect itself.
     - A call without its own `timeout` uses the client's.
-    - The client closes `transport`, which belongs to it alone. With `node`, it proposes only to that node and reads the
-      log only there.
-    - If nothing refers to the client any more, nor to its `kv`, locks and machines, it is closed with a
+    - The client owns `transport`, and closes it. With `node`, the client proposes only to that node and reads the log
+      only from that node.
+    - Once the client and its `kv`, locks and machines are all unreferenced, the client is closed with a
       ResourceWarning.
     """
 
@@ -102,7 +102,7 @@ class Client(Described):
     def cluster_id(self) -> str:
         """Return the id of the only cluster that this client trusts.
 
-        It is the id that was given, or else that of the first cluster that answered; empty until then.
+        If no id was given, this is the id of the first cluster that answered. It is empty until a cluster answers.
         """
         return self._thread.engine.connection.cluster_id
 
@@ -118,7 +118,8 @@ class Client(Described):
         - It first flushes producers and stops the client's leaders, and waits a limited time for them and for unlocks
           in flight. If an exception interrupts the caller, closing continues in that order.
         - If the client holds locks or ephemeral keys, it then waits up to 5 seconds, or its `timeout` if that is less,
-          for the cluster to confirm their release. Otherwise it logs a warning, and they expire with their TTL.
+          for the cluster to confirm their release. If no confirmation arrives, it logs a warning, and the locks and
+          keys expire with their TTL.
         - Other requests in flight fail with NotDoneError or OutcomeUnknownError. Later requests raise NotDoneError.
         - In a forked process this does nothing, because the transport belongs to the parent.
         """
@@ -141,8 +142,8 @@ class Client(Described):
     def ephemeral_lost(self) -> Event:
         """Return an event that is set when this client learns that its ephemeral keys are gone, or is closed.
 
-        Unlike `Lock.lost` it is set after the loss, once the cluster is reachable again. After the next ephemeral
-        write this returns a new event, so take the event before you write several keys.
+        Unlike `Lock.lost`, the event is set after the loss, once the cluster is reachable again. The first ephemeral
+        write after a loss replaces it with a new event. If you write several keys, get the event before you write them.
         """
         event = Event()
         event.future = self._ephemeral_keys.lost
@@ -151,8 +152,8 @@ class Client(Described):
     def on_ephemeral_lost(self, callback: Callable[[], object]) -> Callable[[], None]:
         """Call `callback()` each time that this client learns that its ephemeral keys are gone.
 
-        It runs on its own thread, and may write the keys again. Its exceptions are logged. Closing the client does not
-        call it. Returns a function that removes the callback.
+        The callback runs on its own thread, and may write the keys again. Its exceptions are logged. Closing the client
+        does not call it. Returns a function that removes the callback.
         """
         self._thread.check_process()
         return add_callback(self._ephemeral_keys, callback)
@@ -166,8 +167,8 @@ class Client(Described):
         - `holder` is what others see as the lock's holder, by default HOST:PID.
         - The lock is lost when the client is closed, or when the cluster has not heard from it for `ttl` seconds (at
           most 86,400).
-        - Locks with the same `ttl` share a session. The first lock with another `ttl` opens one, which costs a round
-          trip.
+        - Locks with the same `ttl` share a session. The first lock with a different `ttl` opens a new session, which
+          costs a round trip.
         - `wait`, `blocking`, `blocking_timeout`, `on_lost`, `reentrant` and `confirm_release` are described in
           LockOptions.
 
@@ -178,9 +179,9 @@ class Client(Described):
     def guard(self, name: str, token: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Condition:
         """Return a condition for `kv.txn()` that is true while a lock is held with this token.
 
-        Use it if another process holds the lock, as `redpaxos lock run` does for its command; the holder itself has
-        `lock.guard`. Raises LockLostError if the lock is not held with this token, and NotDoneError if there is no
-        answer within `timeout` seconds.
+        Use it when another process holds the lock on your behalf, as `redpaxos lock run` does for its command. The
+        holder itself can use `lock.guard`. Raises LockLostError if the lock is not held with this token, and
+        NotDoneError if there is no answer within `timeout` seconds.
         """
         return guard_of(self.kv, name, token, timeout=timeout)
 
@@ -206,11 +207,11 @@ class Client(Described):
         return Leader(self._store(ttl), name, work, holder).start()
 
     def observe(self, name: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
-        """Yield the claim of the leader or lock holder with this name, or None if there is none.
+        """Yield the claim that holds the lock or leads the election `name`, or None while there is no such claim.
 
-        The current claim comes first, and then each change. Raises NotDoneError if the first answer takes `timeout`
-        seconds, and when the client is closed. It survives any later outage. `stop()` of the result ends it from any
-        thread.
+        The current claim comes first, and then each change. Raises NotDoneError if the first answer does not arrive
+        within `timeout` seconds, or if the client is closed. After the first answer, the iterator survives any outage.
+        Any thread can end it by calling its `stop()`.
         """
         return ClaimQueue(self.kv, name).observe(timeout=timeout)
 
@@ -291,17 +292,17 @@ class Client(Described):
     ) -> Decision:
         """Append a JSON value to the log, and return its entry.
 
-        With an `id`, it is appended only once, however often it is proposed. With `if_last_revision`, it is appended
-        only if the log's last entry has that revision; 0 means that the log has never had an entry. A retry with the id
-        of a call that succeeded returns the same entry, and no conflict.
+        With an `id`, the value is appended only once, however often it is proposed. With `if_last_revision`, it is
+        appended only if the log's last entry has that revision; 0 means that the log has never had an entry. A retry
+        with the id of a call that succeeded returns the same entry, and no conflict.
 
         Raises
 
         - ConflictError if the log ends at another revision,
         - IdUsedError if the log has another value under this id,
         - RejectedError if the value or the id is invalid,
-        - NotDoneError if the value was not appended, and OutcomeUnknownError if it may have been, both within `timeout`
-          seconds.
+        - NotDoneError if the value was not appended, and OutcomeUnknownError if it may have been. Both are raised
+          within `timeout` seconds.
         """
         request_id = checked_id(id)
         if if_last_revision is not None:
@@ -326,8 +327,8 @@ class Client(Described):
         >>> [entry.value for entry in cluster.propose_many(["debit", "credit"])]
         ['debit', 'credit']
 
-        A batch has 1 to 1,000 values, which together may be as large as one value. Only its first entry has the `id`,
-        and the batch's `count`. The other arguments and the errors are those of propose().
+        A batch has 1 to 1,000 values, which together may be as large as one value. The `id` and the batch's `count` are
+        set only on the first entry. The other arguments and the errors are those of propose().
         """
         request_id = checked_id(id)
         last_revision = checked_last_revision(if_last_revision)
@@ -343,9 +344,9 @@ class Client(Described):
     ) -> Producer:
         """Return a producer, which appends many values in order without waiting for each. Use it in a `with`.
 
-        - With the `id` of an earlier producer, it resumes that one's work: send the same values again from the first,
-          and only the missing ones are appended. A value that differs fails with IdUsedError. This works while the
-          nodes remember the ids, which is `duplicate_window_days` at least.
+        - With the `id` of an earlier producer, it resumes that producer's work. Send the same values again from the
+          beginning, and only the missing ones are appended. A value that differs fails with IdUsedError. This works
+          while the nodes remember the ids, which is `duplicate_window_days` at least.
         - With `if_last_revision`, its values must follow that revision with no other entry between them. Otherwise it
           fails with ConflictError.
         - It fails when a batch is not committed within `timeout` seconds. With `math.inf` it survives any outage.
@@ -394,15 +395,17 @@ class Client(Described):
         """Yield the log from a revision on, in order, without gaps or duplicates.
 
         - It yields every value that was chosen before the reading began, because a quorum confirms the end.
-        - If no quorum does so within `timeout` seconds (at most 10), it yields what one node has, and logs a warning.
-          With `needs_quorum` it raises NotDoneError instead of the warning.
-        - With `follow`, it waits for further entries, until any thread calls `stop()` of the result. With
+        - If no quorum confirms the end within `timeout` seconds (at most 10), it yields what one node has, and logs a
+          warning. With `needs_quorum` it raises NotDoneError instead of the warning.
+        - With `follow`, it waits for further entries, until any thread calls the iterator's `stop()`. With
           `timeout=math.inf` it survives any outage.
-        - With `node`, it reads from this node, which may lag behind. Only `needs_quorum` then asks a quorum.
+        - With `node`, it reads from this node, which may lag behind. It then asks a quorum only if `needs_quorum` is
+          set.
         - If `from_revision` is None, it starts at the oldest entry that is not trimmed.
 
-        Raises TrimmedError if the log begins later, RejectedError if the revision is below 1, and NotDoneError if for
-        `timeout` seconds no node answers, or the node that answers lacks a revision that this client has seen.
+        Raises TrimmedError if the log begins after `from_revision`, and RejectedError if that revision is below 1.
+        Raises NotDoneError after `timeout` seconds if no node answers, or if the answering node still lacks a revision
+        that this client has seen.
         """
         # A subclass that was written for an earlier release may have an entries() without `needs_quorum`.
         read = partial(self.entries, needs_quorum=True) if needs_quorum else self.entries
@@ -419,7 +422,7 @@ class Client(Described):
         needs_quorum: bool = False,
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Iterator[Entry]:
-        """Yield the log as log() does, but each value as the JSON text that was proposed."""
+        """Yield the log as log() does, but with each value as the JSON text that was proposed."""
         # Being a generator keeps the client referenced, so that it is not closed during the iteration.
         seconds = self._thread.seconds(timeout)
         yield from self._log_reader.entries(
@@ -439,7 +442,8 @@ class Client(Described):
         """Yield every retained slot, starting at `from_slot`.
 
         The slots contain the log, and recent operations on the key-value store and other machines. The other arguments
-        and the end are as in log(). Raises RejectedError if the slot is below 0, and NotDoneError as log() does.
+        are as in log(), and the iteration ends in the same way. Raises RejectedError if the slot is below 0, and
+        NotDoneError as log() does.
         """
         seconds = self._thread.seconds(timeout)
         yield from self._log_reader.slots(
@@ -455,7 +459,8 @@ class Client(Described):
     def learned(self, name: str, *, timeout: float | timedelta = 0.0) -> Decision | None:
         """Return the value of a decree as one learner knows it, or None if it learns none within `timeout` seconds.
 
-        This asks no quorum, so a decree with a value may give None. Raises NotDoneError if no node answers.
+        This asks no quorum, so it can return None even though the decree has a value. Raises NotDoneError if no node
+        answers.
         """
         entry = self._log_reader.learned(checked(check_decree, name), to_seconds(timeout))
         return to_decision(entry, mine=False) if entry is not None else None
@@ -463,7 +468,9 @@ class Client(Described):
     def end_revision(
         self, *, node: str = "", needs_quorum: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT
     ) -> int:
-        """Return the revision that the next entry will get, as a quorum confirms it, or as `node` knows it.
+        """Return the revision that the next entry will get.
+
+        A quorum confirms it. With `node`, the result is that node's view instead.
 
         Warns and raises as log() does.
         """
@@ -530,9 +537,9 @@ class Client(Described):
     def decrees(
         self, prefix: str = "", *, forgotten: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT
     ) -> Iterator[str]:
-        """Yield the names of the decrees that have a value, or of the `forgotten` ones, in order.
+        """Yield the names of the decrees that have a value, in order. With `forgotten`, yield the forgotten names.
 
-        A quorum answers for each page.
+        Each page of names is read from a quorum.
         """
         timeout = self._thread.seconds(timeout)
         # A prefix must itself be a valid name, except for the empty prefix, which means all decrees.
@@ -544,11 +551,11 @@ class Client(Described):
     def forget(self, name: str, *, prefix: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Permanently forget the value of a decree, and return how many decrees lost their value.
 
-        A forgotten name is never decided again, and raises ForgottenError. With `prefix`, this forgets every decree
-        whose name begins with `name`, and `timeout` applies to each page of names.
+        A forgotten name is never decided again, and requests for it raise ForgottenError. With `prefix`, this forgets
+        every decree whose name begins with `name`, and `timeout` applies to each page of names.
 
         Raises UndecidedError if the decree has no value, and NotDoneError unless every member is up. Raises
-        OutcomeUnknownError if some nodes may still have a value: then call it again.
+        OutcomeUnknownError if some nodes may still have a value. In that case, call this method again.
         """
         budget = TimeBudget(self._thread.seconds(timeout))
         checked(check_decree, name)

@@ -12,7 +12,10 @@ from redpaxos.support.threads import start_thread
 
 
 def check_callback(callback: Callable[[], object]) -> None:
-    """Raise RejectedError unless the callback can be called without arguments. It may not run for months."""
+    """Raise RejectedError unless the callback can be called without arguments.
+
+    The check is made early because months could pass before the callback first runs.
+    """
     try:
         signature_of(callback, follow_wrapped=False).bind()
     except ValueError:

@@ -1,7 +1,8 @@
 """Decide which configured options apply when connect() is given both its servers and its cluster.
 
 Such a program may use a different cluster from the configured one, even one with the same name, so it never gets the
-configured secret or credentials. It gets the cluster id if name and server match, because an id only restricts trust.
+configured secret or credentials. It does get the configured cluster id if the cluster name and a server match, because
+an id only restricts trust.
 """
 
 import logging
@@ -29,7 +30,7 @@ _log = logging.getLogger("redpaxos")
 
 
 def options_for(servers: "Servers | None", cluster: str, arguments: dict[str, Any]) -> dict[str, Any]:
-    """Return the configured options that apply to this cluster, and warn about others that may be meant for it.
+    """Return the configured options that apply to this cluster. Warn about ignored options that may be meant for it.
 
     `servers` is None for a custom transport. `arguments` are the other arguments of connect().
     """
@@ -70,7 +71,10 @@ def _configured() -> dict[str, Any]:
 
 
 def _share_a_server(given: "Servers | None", configured: "Servers") -> bool:
-    """Return whether the two have a server in common, ignoring credentials and database. Does not resolve hosts."""
+    """Return whether the given and the configured servers overlap.
+
+    Credentials and database numbers are ignored, and host names are not resolved.
+    """
     if given is None:
         return False
     from redpaxos.transport.redis.urls import find_addresses  # Lazy, so that custom transports do not import redis-py.

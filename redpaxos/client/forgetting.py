@@ -77,7 +77,7 @@ def _can_begin_at(log: LogStart, revision: int, *, is_beginning: bool) -> bool:
 def list_decrees(
     thread: ClientThread, prefix: str, find: Callable[..., object], timeout: float, release: int = TRIM_RELEASE
 ) -> Iterator[tuple[str, bool]]:
-    """Yield each decided name in order, and whether it is forgotten. Each name may take `timeout` seconds.
+    """Yield the name of each decided decree in order, and whether it is forgotten. `timeout` applies to each name.
 
     A quorum of acceptors lists its votes, page by page. A single vote is not a decision, so where the acceptors
     disagree, `find(name, timeout=seconds)` asks a proposer for the decree.
@@ -123,7 +123,7 @@ def _votes_by_name(pages: list[DecreesPage], last_name: str | None) -> dict[str,
 def forget_decrees(
     thread: ClientThread, names: Sequence[str], reports: list[RawReport], timeout: float | TimeBudget
 ) -> None:
-    """Make every actor that sent one of the reports forget these decrees. The reports must cover all members."""
+    """Tell each actor in `reports` to forget these decrees. The reports must cover all members."""
     budget = timeout if isinstance(timeout, TimeBudget) else TimeBudget(timeout)
     present = RollCall(reports)
     thread.require_release(TRIM_RELEASE, "forgetting a decree", budget.left)

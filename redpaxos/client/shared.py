@@ -4,7 +4,7 @@ The cache key covers all of a client's settings, so new credentials get a new cl
 recently used clients. An evicted client is closed once it is unreferenced and holds no lock.
 
 A client created by a user's function is cached for as long as that function exists. The program may use the same client
-elsewhere, so it is closed only when no part of it is referenced.
+elsewhere, so the client is closed only when nothing refers to it or to any of its parts.
 
 This module takes no thread locks, because a forked child could inherit one while it is held.
 """
@@ -97,9 +97,10 @@ def client_of(cluster: Cluster) -> Client:
 
 
 def _identity_of(function: Callable[[], Client]) -> tuple[Hashable, object]:
-    """Return a cache key that does not keep the function alive, and the object whose lifetime limits the entry.
+    """Return a cache key for the function, and the object whose lifetime limits the cache entry.
 
-    Equal functions get equal keys. If the object cannot be weakly referenced, return the function itself and None.
+    The key does not keep the function alive. Equal functions get equal keys. If the object cannot be weakly referenced,
+    return the function itself and None.
     """
     try:
         if isinstance(function, MethodType):  # Each `self.connect` is a new object, so identify it by its `self`.
@@ -202,7 +203,8 @@ def _version(path: str) -> Hashable:
 def _close_when_idle(store: KeyValueStore) -> None:
     """Close an unreferenced client once it holds no lock.
 
-    The waiting task keeps the client's `store` alive, whose own finalizer would otherwise close the client immediately.
+    The waiting task keeps the client's `store` alive. Otherwise the store's own finalizer would close the client
+    immediately.
     """
     thread = store.session.thread
     loop = thread.engine.loop

@@ -4,7 +4,7 @@ options      creates a node from the options of the command line or of serve()
 node         a node's lifecycle, across all its restarts
 retries      standby, and the backoff after a failure
 uwsgi        rejects uWSGI configurations in which a node cannot run
-config       its configuration
+config       a node's configuration
 stores       its directory and its stores
 joining      joins the cluster, or waits to be admitted, before the node starts
 incarnation  creates and wires the actors and timers of one run
@@ -16,8 +16,9 @@ server       serves metrics, probes and the page over HTTP
 page/        the status page
 
 A node holds the lock on its directory, its HTTP port and its monitor across all incarnations. It is on *standby* while
-another process has locked its directory. A *duplicate node* is any other process with its name. An actor's *host* holds
-its mailbox and transport. A *warning* is a problem that does not stop the node yet, such as a nearly full disk.
+another process has locked its directory. A *duplicate node* is any other process that runs under the node's name. An
+actor's *host* holds its mailbox and transport. A *warning* is a problem that does not stop the node yet, such as a
+nearly full disk.
 """
 
 from redpaxos.node.config import ROLES, STORAGES, NodeConfig

@@ -64,7 +64,7 @@ class NodeConfig(Struct, frozen=True):
 
     @property
     def seeks_seat(self) -> bool:
-        """Return whether the node may have to request membership, or wait for it, before it starts."""
+        """Return whether the node might have to request membership, or wait for membership, before it starts."""
         asks = bool(self.replaces) or self.joins
         may_wait = self.waits or self.rejoins
         return asks or (may_wait and "acceptor" in self.roles)  # Only an acceptor can be a member.
@@ -112,7 +112,7 @@ class NodeConfig(Struct, frozen=True):
 
 
 def with_standard_machines(machines: Machines) -> Machines:
-    """Return the machines plus the key-value store, unless one of them has its name and so replaces it.
+    """Return the machines plus the key-value store. A machine with the same name as the store replaces the store.
 
     Raises ConfigurationError if two machines have the same name.
     """

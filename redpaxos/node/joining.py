@@ -6,9 +6,9 @@ A waiting node is harmless. It persists two facts before it acts on them, so bot
 
 1. A node that has seen a bootstrapped cluster never bootstraps another (paxos/membership/admission.py enforces this
    for every node).
-2. A node that has seen a duplicate node takes over its membership only on an operator's request, by `member replace`
-   or `--replaces`. The one exception is a duplicate that goes silent within a short grace period, because that was
-   the node's own previous process.
+2. A node that has seen a duplicate node takes over the duplicate's membership only on an operator's request, by
+   `member replace` or `--replaces`. The one exception is a duplicate that goes silent within a short grace period,
+   because that was the node's own previous process.
 """
 
 import logging
@@ -98,8 +98,8 @@ class Joiner:
     def find(self) -> Membership | None:
         """Block until the node may start, or until stop().
 
-        Return the membership that includes the node's store. Return None if the node's own stores have all that it
-        needs, or after stop().
+        Return the membership that includes the node's store. Return None if the node can start from its own stores
+        alone, or if stop() was called.
         """
         name = self._config.name
         if not self._config.seeks_seat:
@@ -137,7 +137,7 @@ class Joiner:
         self._disconnect()
 
     def may_wait_after(self, error: Exception) -> bool:
-        """Return whether the error is a refusal by the members, after which this node may wait to join."""
+        """Return whether the members have refused the node with this error, and the node is allowed to wait to join."""
         cause = error.__cause__ or error  # An actor's failure comes wrapped in a NodeFailedError.
         return self._may_wait and isinstance(cause, _REFUSALS)
 
@@ -192,7 +192,7 @@ class Joiner:
         return self._stopped.wait(_MOMENT_SECONDS) or self._is_name_in_use()
 
     def _is_name_in_use(self) -> bool:
-        """Return whether another node responds under this node's name; False if Redis is unreachable."""
+        """Return whether another node responds under this node's name. Return False if Redis is unreachable."""
         try:
             return any(self._connected().reports(node=self._config.name, timeout=_QUERY_SECONDS))
         except NotDoneError:
@@ -231,7 +231,7 @@ class Joiner:
             client.close()
 
     def _warn(self, event: str, does: str, error: Exception | str) -> None:
-        """Log what the node `does` because of the error.
+        """Log a warning that the node `does` something, such as "waits", because of the error.
 
         Errors after stop() come from the closed client, so skip them.
         """
@@ -241,8 +241,8 @@ class Joiner:
     def _join(self, store_id: str) -> Membership | None:
         """Request membership.
 
-        If the request is rejected, a node that may wait returns None: it may have joined before, on a disk that is
-        lost.
+        If the request is rejected and the node is allowed to wait, return None. The node might have joined before, with
+        a disk that has since been lost.
         """
         while True:
             try:
@@ -338,7 +338,10 @@ class Joiner:
         return reports
 
     def _may_be_initial_member(self, reports: Reports, store_id: str) -> bool:
-        """Return whether the node may start as an initial member: of a new cluster, or late, of the running one."""
+        """Return whether the node is allowed to start as an initial member.
+
+        It would either help to bootstrap a new cluster, or be a late initial member of the running one.
+        """
         name = self._config.name
         is_listed = name in self._config.members and not self.was_refused
         awaits_cluster = self._has_seen_cluster and not _has_members(reports)

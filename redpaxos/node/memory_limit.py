@@ -30,7 +30,7 @@ class MemoryLimit(NamedTuple):
 
 
 def nearest_limit(process: Path = Path("/proc/self")) -> MemoryLimit | None:
-    """Return the limit that is closest to being reached; None if there is none, or it cannot be read."""
+    """Return the limit that is closest to being reached, or None if there is no limit or it cannot be read."""
     limits: list[MemoryLimit] = []
     with suppress(OSError, ValueError):
         for directory in _cgroups(process):
@@ -93,7 +93,7 @@ def _bytes_in(file: Path) -> int:
 
 
 def _lines(file: Path) -> list[str]:
-    """Return the lines of a file, whose paths may have any bytes."""
+    """Return the lines of a file. The paths in it can contain any bytes, so invalid UTF-8 is preserved."""
     return [line.decode(errors="surrogateescape") for line in file.read_bytes().splitlines()]
 
 

@@ -148,7 +148,10 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, float | None]]
 
 
 def _memory_limit() -> Iterator[Metric]:
-    """Yield the nearest memory limit of the process's cgroups, and its use. Without a limit they have no values."""
+    """Yield metrics for the cgroup memory limit that is closest to being reached, and for the memory in use.
+
+    If there is no limit, the metrics have no samples.
+    """
     limit = nearest_limit()
     yield _family("memory_limit_bytes", limit.limit_bytes if limit else {})
     yield _family("memory_used_bytes", limit.used_bytes if limit else {})

@@ -42,7 +42,7 @@ class ActorStalledError(TimeoutError):
     """An actor has not reported in time."""
 
     def __init__(self, reports: list[RawReport], disk_wait_seconds: dict[str, float]) -> None:
-        """`disk_wait_seconds` is how long each stalled actor has been in a disk write, or 0 if it is not."""
+        """`disk_wait_seconds` maps each stalled actor to the duration of its current disk write, or to 0 if none."""
         super().__init__(f"no report from the {' and the '.join(disk_wait_seconds)} in time")
         self.reports = reports
         self.disk_wait_seconds = disk_wait_seconds
@@ -65,7 +65,7 @@ class Monitor:
     ) -> None:
         """`connect` opens a dedicated client. `borrow` returns a client on the node's connections, or None.
 
-        The monitor prefers a borrowed client, which needs no new connection. By default there is none.
+        The monitor prefers a borrowed client, which needs no new connection. By default, `borrow` returns None.
         """
         self.name = name
         self.node: Watched | None = None  # The node sets this to itself.
@@ -179,7 +179,10 @@ class Monitor:
         return self._client
 
     def disconnect_if_idle(self) -> None:
-        """Close the monitor's client unless the page was requested recently. A small Redis allows few connections."""
+        """Close the monitor's client unless the status page was requested recently.
+
+        A small Redis server allows only a few connections.
+        """
         with self._lock:
             if self._client is not None and time.monotonic() - self._overview_at > _IDLE_SECONDS:
                 self._client.close()

@@ -97,9 +97,9 @@ class Node:
         - `transport` belongs to the node, which closes it. It may be a function that opens a new one on each call.
         - `make_storage` opens a store by its name, and opens the same store again at each restart.
         - `machines` are your own state machines by name, the same on every node. The node adds the key-value store,
-          unless they name it.
+          unless one of your machines has its name.
         - `membership` has the members that vote now, if the stores do not know them yet.
-        - `former` is the `replica` of an earlier Node in this process, after its release_stores().
+        - `former` is the `replica` of an earlier Node in this process, whose release_stores() must have returned.
         - With `stands_by`, the node waits while another process has its directory, and then takes over.
         - With `retries`, the node starts again after a failure that may be transient.
         - `timeout` is the default timeout of the clients that connect() returns.
@@ -183,7 +183,7 @@ class Node:
             _log.warning(line, self.config.name, seconds, extra={"event": "short_id_retention"})
 
     def _outlives_first_start(self, error: BaseException) -> bool:
-        """Enter standby or fail after this startup error. Return False if start() must raise it instead."""
+        """Handle a startup error by entering standby or recording a failure. Return False if start() must raise it."""
         if self._standby.tries_again_after(error):
             return True
         is_failure = isinstance(error, Exception) and not is_wrong_option(error)
@@ -197,9 +197,9 @@ class Node:
 
         Close it when done, or use it in a `with`.
 
-        `timeout` is as in redpaxos.connect(); the default is the node's.
-        If the node was given one transport, the client shares it, and works only until the node ends; with `retries`,
-        until it is stopped.
+        `timeout` is as in redpaxos.connect(); the default is the node's. If the node was given a transport instead of a
+        function that opens one, the client shares that transport. The client then works only until the node stops or
+        fails. With `retries`, it works until the node is stopped.
         """
         config = self.config
         if timeout is None:
@@ -228,7 +228,7 @@ class Node:
         return incarnation.actors if incarnation else {}
 
     def reports(self, timeout_seconds: float | timedelta) -> list[dict[str, Any]]:
-        """Return each actor's status report without using Redis; an empty list if no actor is running.
+        """Return each actor's status report without using Redis. The list is empty if no actor is running.
 
         Raises TimeoutError if an actor hangs.
         """
@@ -300,7 +300,7 @@ class Node:
         return incarnation is not None and not incarnation.has_closed_stores
 
     def _running(self) -> Incarnation | None:
-        """Return the incarnation that runs in this process; None if there is none, or if it is about to restart."""
+        """Return the incarnation that runs in this process, or None if there is none or it is about to restart."""
         incarnation = self._incarnation
         if self._is_forked or incarnation is None:
             return None
@@ -394,7 +394,7 @@ class Node:
         return True
 
     def _end_failure(self, does: str) -> None:
-        """Clear the failure, if any, so that wait() blocks again, and log what the node `does` now."""
+        """Clear any failure, so that wait() blocks again. Log what the node `does` now, such as "starts again"."""
         if self.failure is not None:
             self.failure = None
             # A warning, so that every log that shows the failure also shows its end.
@@ -467,8 +467,8 @@ class Node:
     def _require_seen_stores(self, stores: DiskStores) -> None:
         """Raise StorageError if the directory previously had stores, and has none now.
 
-        The disk may just be unmounted. The operator has not asked for new stores, with which the node might bootstrap a
-        new cluster.
+        The disk may just be unmounted. With new stores the node might bootstrap a new cluster, and the operator has not
+        asked for that.
         """
         if stores.exist:
             self._has_seen_stores = True
@@ -503,7 +503,7 @@ class Node:
         return store
 
     def _open_store_for_joining(self, name: str) -> Storage:
-        """Open a store in order to join. This clears a failure, because joining may take forever."""
+        """Open a store in order to join. Any earlier failure is cleared now, because joining could take forever."""
         store = self._open_store(name)
         self._end_failure("starts again")
         return store

@@ -49,7 +49,7 @@ class NodeOptions(TypedDict, total=False):
             settings={"heartbeat_seconds": 0.05},
         )
 
-    They are those of `redpaxos node run`, and `transport`, `secret`, `second_secret`, `settings` and `timeout`.
+    They are the options of `redpaxos node run`, plus `transport`, `secret`, `second_secret`, `settings` and `timeout`.
     An option that is None is treated as omitted.
     """
 
@@ -183,7 +183,10 @@ def _directory(options: Mapping[str, Any], config: NodeConfig) -> Path:
 
 
 def _may_have(directory: Path, store: str) -> bool:
-    """Return whether the directory has this store; True after a disk error, which the node reports at startup."""
+    """Return whether the directory has this store.
+
+    After a disk error, return True. The node reports that error at startup.
+    """
     try:
         with usable(directory):
             return (directory / store).exists()
@@ -194,7 +197,10 @@ def _may_have(directory: Path, store: str) -> bool:
 
 
 def _checked_transport(own: OwnTransport | None, servers: Servers) -> OwnTransport:
-    """Return the node's transport. Raises TransportUrlError now, even though a standby node connects later."""
+    """Return the node's transport.
+
+    An invalid URL raises TransportUrlError immediately, even if the node is on standby and connects only later.
+    """
     from redpaxos.transport.redis.urls import find_addresses  # redis-py is slow to import.
 
     if own is None:

@@ -1,4 +1,4 @@
-"""Decide whether and when a node that cannot run retries.
+"""Decide whether and when to retry after a node has failed or could not start.
 
 Standby is not a failure. A node started by serve() also retries after a transient failure, just as systemd would
 restart a standalone node.
@@ -37,7 +37,7 @@ class PortTakenError(ConfigurationError):
 
 
 class Standby:
-    """Tracks whether a node is waiting for a directory that another process has locked, and its backoff."""
+    """Tracks whether a node is waiting for another process to unlock its directory, and the pause between attempts."""
 
     def __init__(self, node: str, *, is_allowed: bool) -> None:
         self._node = node

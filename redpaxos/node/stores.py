@@ -67,7 +67,10 @@ class DiskStores:
 
     @property
     def exist(self) -> bool:
-        """Return whether the directory has a store, or has set one aside. Raises ConfigurationError."""
+        """Return whether the directory has a store, including one that was set aside.
+
+        Raises ConfigurationError if the directory cannot be read.
+        """
         with usable(self._directory):
             names = os.listdir(self._directory) if self._directory.is_dir() else []
         return any(name in _STORES or name.startswith(_ASIDE) for name in names)
@@ -78,9 +81,9 @@ class DiskStores:
         return any(self._directory.glob(f"{_ASIDE}*"))
 
     def set_aside(self) -> Path:
-        """Move the closed stores into a new directory within the node's, and return that.
+        """Move the closed stores into a new subdirectory of the node's directory, and return the subdirectory.
 
-        A start after a crash completes the move.
+        If the process crashes during the move, the next start completes it.
         """
         self._check_directory()
         self._former.clear()  # Checks of these stores do not apply to the new ones.

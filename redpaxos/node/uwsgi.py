@@ -2,7 +2,7 @@
 
 By default uWSGI loads the application once, and forks its workers from that process without Python's knowledge. A
 worker that is forked while a thread of the node has the GIL hangs. --py-call-uwsgi-fork-hooks is not enough: at a
-reload the master closes all descriptors while the node still runs, which might then write to the wrong file.
+reload the master closes all descriptors while the node still runs. The node might then write to the wrong file.
 """
 
 import os

@@ -87,7 +87,10 @@ class Vitals:
 
 
 def _near_memory_limit() -> dict[str, int]:
-    """Return the memory limit's fields only if it is near, to keep the reports that idle nodes exchange small."""
+    """Return the report's memory limit fields, but only if the limit is nearly reached.
+
+    Omitting them otherwise keeps the reports that idle nodes exchange small.
+    """
     limit = nearest_limit()
     if limit is None or limit.used_share < _NEAR_SHARE:
         return {}

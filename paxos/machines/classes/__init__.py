@@ -7,7 +7,7 @@ zones       preserves their time zones, which release 4 does not support
 undeclared  finds the attributes of an argument that the receiver does not declare
 exceptions  serializes the classes, arguments and attributes of an exception raised by a method
 stored      the state machine of a class, which holds its fields as bytes
-changes     the log entries of that machine, and its versions
+changes     the log entries and the versions of that state machine
 runner      calls the methods of the class, outside the replica
 live        detects the changes that a method made to one field
 tracking    tracks which fields and keys a method uses, and which objects it mutates, shares or retains
@@ -25,7 +25,8 @@ bytecode    finds the names that a method references and assigns
 lookups     determines whether a method only reads from a table
 cached      detects changes to a cached property of a row
 
-The state of a replicated class has a *table* for each field: its value as encoded keys and values, in order. An *edit*
-changes one table, and a *version* identifies one state. An *alias* is a reference to a mutable part of the state from
-outside it, such as a cache. A *record* is an instance of a dataclass, an attrs class or a Struct.
+The state of a replicated class has a *table* for each field. The table holds the field's value as an ordered series of
+encoded keys and values. An *edit* changes one table, and a *version* identifies one state. An *alias* is a reference to
+a mutable part of the state from outside it, such as a cache. A *record* is an instance of a dataclass, an attrs class
+or a Struct.
 """

@@ -95,7 +95,9 @@ class BodyChange(NamedTuple):
     filled_table: tuple[type, str] | None = None
 
     def is_lost(self, *, has_stored: bool, returns_none: bool) -> bool:
-        """Return whether state is lost, given whether the call changed a field and whether it returned None.
+        """Return whether this change loses state.
+
+        `has_stored` means that the call also changed a field, and `returns_none` that it returned None.
 
         For a `filled_table`, the loss is certain only if repeating the call confirms it (repeats.py).
         """
@@ -128,7 +130,7 @@ class BodyWatch:
         return [*map(len, self._bodies)]
 
     def added(self, sizes: list[int]) -> list[BodyChange]:
-        """Return the state that was added to the classes since they had these sizes."""
+        """Return a change for each state attribute that the classes have gained since sizes() returned `sizes`."""
         if sizes == self.sizes():
             return []
         return [
@@ -139,9 +141,10 @@ class BodyWatch:
         ]
 
     def before(self, method: str, tolerated: Container[str] = ()) -> list[Comparison]:
-        """Return the comparisons to run after a method.
+        """Return the comparisons to run after a method. Call this before the method runs.
 
-        `tolerated` holds the reasons of previously tolerated changes.
+        `tolerated` holds the `reason` of each change that was tolerated earlier. If such a change was to a huge table,
+        only the size of that table is compared.
         """
         if method not in self._by_method:
             self._by_method[method] = list(self._watched(method))
@@ -181,7 +184,7 @@ def _why_not_stored(kind: type, name: str) -> str:
 
 
 def _with_row_classes(kind: type) -> dict[type, dict[str, Any]]:
-    """Return the annotations of a class, of the record types reachable from them, and of their subclasses."""
+    """Return the annotations of a class, of the record types that its fields can hold, and of their subclasses."""
     classes = {kind: class_hints(kind)}
     waiting = list(field_hints(kind).values())
     for hint in waiting:

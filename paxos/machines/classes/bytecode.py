@@ -35,7 +35,7 @@ def assigned_names(kind: type, method: str) -> frozenset[str]:
 
 
 def code_of_call(kinds: list[type], method: str) -> list[CodeType]:
-    """Return the code that a method of the first class may run, including other classes' constructors."""
+    """Return the code that a method of `kinds[0]` may run, including the constructors of the other `kinds`."""
     codes = list(_reachable_code(kinds, method))
     for kind in kinds[1:]:
         if any(kind.__name__ in code.co_names + code.co_freevars for code in codes):
@@ -66,7 +66,10 @@ def class_attribute_names(code: CodeType, kind: type) -> set[str]:
 
 @lru_cache(maxsize=1024)
 def with_expressions(code: CodeType) -> list[tuple[dis.Instruction, list[str]]]:
-    """Return each instruction with the names in its expression. All steps of `a.b[0].c` start at the same column."""
+    """Return each instruction with the names in its expression.
+
+    Instructions are grouped by source position, because all instructions for `a.b[0].c` start at the same column.
+    """
     expressions: dict[object, list[str]] = defaultdict(list)
     steps = []
     fused: list[str] = []

@@ -33,7 +33,10 @@ class CacheUse:
                 waiting += held
 
     def why_lost(self, stored: Container[int]) -> str:
-        """Return why a change would be lost, or an empty string. `stored` holds the ids of the stored objects."""
+        """Return why a change to the cached value would be lost, or an empty string.
+
+        `stored` holds the ids of the stored objects.
+        """
         kind = type(self._row)
         value = vars(self._row).get(self._cache.name, ...)
         unstored = (content for number, content in self._contents.items() if number not in stored)

@@ -1,7 +1,7 @@
 """The encoded state of a replicated class, and the changes to it that are written to the log.
 
-A replica edits tables without interpreting them. A change records the version on which its call ran, and has no effect
-on any other version.
+A replica edits tables without interpreting them. A change records the version of the state on which its call ran, and
+has no effect on any other version.
 """
 
 import zlib
@@ -59,8 +59,8 @@ decode_edits = msgspec.msgpack.Decoder(list[Edit]).decode
 def next_version(base: int, edits: bytes) -> int:
     """Return the version after these encoded edits.
 
-    A counter would be unsafe. A deposed leader's second change can be chosen after its successor's first, and would
-    then be applied to a state on which it never ran.
+    A counter would be unsafe. The second change of a deposed leader can be chosen after the first change of the new
+    leader. With a counter, that second change would be applied to a state on which its call never ran.
     """
     hashed = blake2b(edits, digest_size=8, key=b"%d" % base)
     return int.from_bytes(hashed.digest(), "big")

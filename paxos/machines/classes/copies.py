@@ -1,7 +1,8 @@
-"""Preserves the attributes that another version stored in a record (records.py) when a call copies the record.
+"""Preserves a record's undeclared attributes when a call copies the record.
 
-The result of `replace(row)` keeps them, but the result of `Row(...)` must not inherit them. The two are
-indistinguishable afterwards, so a profile function traces the call, but only while the state has such attributes.
+Another version of the class may have stored attributes that this version does not declare (records.py). The result of
+`replace(row)` keeps them, but the result of `Row(...)` must not inherit them. The two results are indistinguishable
+afterwards, so a profile function traces the call. Calls are traced only while the state has such attributes.
 """
 
 import sys
@@ -27,12 +28,15 @@ _built_in_replace = structs.replace
 
 
 def replace_struct(struct: Any, /, **changes: Any) -> Any:
-    """Call `msgspec.structs.replace`, whose arguments a profile function cannot see because it is written in C."""
+    """Call `msgspec.structs.replace` through a Python function.
+
+    The original is written in C, so a profile function cannot see its arguments.
+    """
     return _built_in_replace(struct, **changes)
 
 
 def _expose_struct_copies(names: tuple[str, ...], namespace: dict[str, Any]) -> None:
-    """Make a function that uses these names call replace_struct() instead of msgspec's own."""
+    """Rebind `msgspec.structs.replace` to replace_struct(), wherever one of these names refers to it or its module."""
     for name in names:
         value = namespace.get(name)
         if value is _built_in_replace and namespace is not globals():
@@ -78,7 +82,11 @@ class CopyWatch:
             self._originals.add(id(original))
 
     def forget_unstored(self, before: Iterable[int], after: Iterable[int]) -> None:
-        """Forget the copies and originals that are not in the state, given the ids in the places that the call used."""
+        """Forget the undeclared attributes of the copies and originals that are not in the state.
+
+        `before` and `after` are the ids of the objects in the parts of the state that the call used, as of its start
+        and its end.
+        """
         for number in (self._copies | self._originals.intersection(before)).difference(after):
             self._unknown.pop(number, None)
         self._copies.clear()

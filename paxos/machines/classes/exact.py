@@ -78,7 +78,7 @@ class ValueCodec:
     def dump(self, value: Any, unknown: Unknown, parts: list[Any] | None = None) -> bytes:
         """Return the value's encoding, or raise if no encoding round-trips.
 
-        Pass `parts` if they are already known.
+        If the caller already has the result of `parts_of(value)`, it can pass that as `parts`.
         """
         if type(value) is Unreadable:
             return stored_bytes(value, self)
@@ -183,7 +183,7 @@ class ValueCodec:
         return _codec_of(arguments[0] if len(arguments) == 1 else Any)
 
     def _arguments(self, *, is_mapping: bool) -> tuple[Any, ...]:
-        """Return the type arguments of the annotation's mapping, or of its non-mapping collection."""
+        """Return the type arguments of the annotation's mapping if `is_mapping`, or else of its other collection."""
         for option in self._options:
             origin = get_origin(option)
             # Every collection is iterable, but only a mapping has keys.
@@ -221,7 +221,10 @@ class ValueCodec:
         raise TypeError(f"a value of the type {kind.__name__} cannot be stored")
 
     def _require_known_keys(self, mapping: dict[object, object]) -> None:
-        """Raise TypeError if a tagged encoding could change the type of a key that only another version declares."""
+        """Raise TypeError if a TypedDict has an undeclared key whose value could change type in a tagged encoding.
+
+        Only another version of the class declares such a key, so its type is unknown here.
+        """
         for kind in filter(is_typeddict, self._kinds):
             for key in mapping.keys() - class_hints(kind).keys():
                 # That version may treat a string as a date, or a list as a set.
@@ -358,7 +361,7 @@ def _transient_in(parts: list[Any]) -> list[tuple[type, str, object]]:
 
 
 def _require_derived(transient: list[tuple[type, str, object]], derived: list[tuple[type, str, object]]) -> None:
-    """Raise TypeError unless a value's transient attributes equal those derived by loading it."""
+    """Raise TypeError unless loading a value would derive the same transient attributes as it has now."""
     loaded: dict[tuple[type, str], list[object]] = {}
     for kind, name, value in derived:
         loaded.setdefault((kind, name), []).append(describe(value, kind))
@@ -376,7 +379,10 @@ def _require_derived(transient: list[tuple[type, str, object]], derived: list[tu
 
 
 def _dump_attributes(record: Any, unknown: Unknown, has_transient: bool) -> tuple[dict[str, bytes], dict[str, bytes]]:
-    """Return the encoded attributes that some version declares, and those that a method has added."""
+    """Return a record's encoded attributes in two dicts.
+
+    The first has the attributes that any version of the class declares. The second has those that a method added.
+    """
     kind = record.__class__
     declared = dict(unknown[id(record)].undeclared) if id(record) in unknown else {}
     added = {}

@@ -33,7 +33,7 @@ _DEPTH = 100
 class Annotation:
     """Encodes and decodes the values of one annotation.
 
-    For any other value, every method raises a TypeError that mentions `what`.
+    If a value does not match the annotation, every method raises a TypeError that mentions `what`.
     """
 
     def __init__(self, what: str, hint: Any) -> None:
@@ -45,7 +45,7 @@ class Annotation:
         self._decode = msgspec.msgpack.Decoder(hint).decode
 
     def encode(self, value: object) -> bytes:
-        """Return the same bytes in every process, even if one holds 1 where another has restored 1.0."""
+        """Encode a value to the same bytes in every process, even if one holds 1 and another has restored 1.0."""
         return encode(without_sets(self.copy(value)))
 
     def decode(self, encoded: bytes) -> Any:
@@ -130,7 +130,7 @@ class Fields:
         return zlib.crc32(encode(sorted(self._checksums().items() - self._first_checksums.items())))
 
     def save(self) -> dict[str, bytes | None]:
-        """Return each field's encoding, or None if it cannot be encoded.
+        """Return the encoding of each field, with None for a field that cannot be encoded.
 
         A node with such a field keeps running, but cannot use its snapshots.
         """
@@ -187,7 +187,10 @@ def _is_record(kind: type) -> bool:
 
 @cache
 def _defaults(record: type) -> dict[str, bytes | None]:
-    """Return a record's fields by name, each with the shape of its default if that is the same in every process."""
+    """Map the name of each field of a record to the shape of its default.
+
+    The shape is None if the field has no default, or if the default can differ between processes.
+    """
     defaults: dict[str, bytes | None] = {}
     fields: Iterable[Field] = ()
     # msgspec may be unable to describe a record that appears in no annotation, and a digest must not raise.
@@ -204,8 +207,8 @@ def _defaults(record: type) -> dict[str, bytes | None]:
 def _attributes(record: Any) -> dict[str, bytes | None]:
     """Return the fields as _defaults() does, and the attributes that the class does not declare.
 
-    The undeclared attributes count because a snapshot loses them.
-    Private attributes and cached properties are left out, because a read may fill them on one replica.
+    The undeclared attributes are included because a snapshot loses them. Private attributes and cached properties are
+    left out, because a read may fill them on one replica.
     """
     defaults = _defaults(record.__class__)
     names = getattr(record, "__dict__", {}).keys()
@@ -236,8 +239,8 @@ def without_sets(value: Any) -> Any:
 def _shape(value: Any, seen: set[int], depth: int = 0) -> bytes:
     """Return a value's *shape*: bytes that describe everything that a method can observe about the value.
 
-    The shape includes the types, and whether a mutable object was `seen` elsewhere. A snapshot loses both. The restored
-    state then has a different digest, so the node does not use that snapshot.
+    The shape includes the types, and whether a mutable object was already `seen` elsewhere in the state. A snapshot can
+    lose both. If it does, the restored state has a different digest, so the node does not use that snapshot.
     """
     kind = value.__class__
     if kind in _SCALARS:

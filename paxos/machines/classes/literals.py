@@ -1,8 +1,9 @@
 """Determines whether a class attribute is a literal, and thus equal in every process that runs this version.
 
 A *literal* is an expression whose names all refer to other literals, or to pure parts of the standard library. The
-value alone does not reveal this: the results of `10` and `randrange(100)` look alike. Python discards the code of a
-class body, so the assignment is looked up in the source file. When in doubt, an attribute is not considered a literal.
+value alone does not reveal whether it came from a literal: the results of `10` and `randrange(100)` look alike. Python
+discards the code of a class body, so the assignment is looked up in the source file. When in doubt, an attribute is not
+considered a literal.
 """
 
 import ast
@@ -63,7 +64,7 @@ class _Scope:
         self._bodies = _bodies_of(owner, self._places)
 
     def has_literal(self, name: str, value: object) -> bool:
-        """Return whether the body assigns this value to the variable, and assigns only literals to it."""
+        """Return whether the body assigns only literals to the variable, and one of them equals `value`."""
         if _is_pure(value) or self._is_pure_constant(name):
             return True
         if not self._bodies:
@@ -93,7 +94,10 @@ class _Scope:
         return node
 
     def _is_fixed(self, node: ast.AST, target: str, bound: set[str]) -> bool:
-        """Return whether a subexpression of `target` is a literal. `bound` holds the comprehension variables."""
+        """Return whether `node`, a part of the expression assigned to the variable `target`, is a literal.
+
+        `bound` holds the variables of the enclosing comprehensions.
+        """
         match node:
             case ast.Name(name) if name not in bound:
                 # In a class, `LIMIT = LIMIT` reads the module's variable.
@@ -125,7 +129,10 @@ def _is_defined_in(value: object, owner: ModuleType | type) -> bool:
 
 
 def _bodies_of(owner: ModuleType | type, places: list[Any]) -> list[Any]:
-    """Return a module's syntax tree, or that of each class of this name, from the first place with source code."""
+    """Return the syntax tree of a module, or the trees of all classes with the owner's name.
+
+    The source code comes from the first of the `places` that has any.
+    """
     for place in places:
         with suppress(OSError, TypeError):
             tree, classes = _parsed("".join(findsource(place)[0]))

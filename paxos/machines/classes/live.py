@@ -7,12 +7,12 @@ For a dict, only the entries that the method used are compared. Any other field 
 accessed it, because functions such as `heappop` mutate a list without being tracked. Only a value that no longer
 matches its fingerprint is encoded.
 
-A method may change a part of the state through an alias, so an entry or a field is compared after every call while it
-has one.
+A method may change a part of the state through an alias. An entry or a field that has an alias is therefore compared
+after every call.
 
-*Unknown* attributes are those that another version of the class has stored in a record, such as a dataclass, and that
-this version does not declare. The codecs keep them in `_unknown` by the record's id, and store them with the record
-again (exact.py).
+Another version of the class may have stored attributes in a record, such as a dataclass, that this version does not
+declare. These attributes are *unknown*. The codecs keep them in `_unknown` by the record's id, and store them with the
+record again (exact.py).
 
 An entry, item or field that this version cannot load gets a placeholder (unreadable.py), and its bytes are kept.
 
@@ -136,7 +136,7 @@ class LiveField:
             self.problem = problem
 
     def why_unusable(self) -> str:
-        """Return why neither the field nor any of its rows can be loaded, or an empty string if something can."""
+        """Return why the field is unusable, or an empty string if the field or at least one of its rows was loaded."""
         reason = self.problem
         for row in dict.values(self.value) if self._has_placeholders and self._is_dict else self._items:
             if type(row) is not Unreadable:
@@ -305,7 +305,7 @@ class LiveField:
             self._count_collection([value, self.value])
 
     def _count_collection(self, objects: list[object]) -> None:
-        """Count the field's list or dict itself. Its items and entries are separate places."""
+        """Register the field's list or dict itself in `Places`. Its items and entries are registered separately."""
         self._forget(_WHOLE)
         self._mutable[_WHOLE] = self._places.add(self.name, objects)
 
@@ -321,7 +321,7 @@ class LiveField:
             self._remember(key, value)
 
     def _remember(self, place: object, value: object) -> list[object]:
-        """Record the current value of a place, count its mutable objects, and return its parts."""
+        """Fingerprint the value in a place, register its mutable objects in `Places`, and return its parts."""
         self._forget(place)
         parts = parts_of(value)
         if parts:
@@ -346,8 +346,8 @@ class LiveField:
     def edit_for(self, value: Any, *, is_reached: bool) -> Edit | None:
         """Return the edit that makes the table match the field's value after a call, or None if it already does.
 
-        `is_reached` means that the method may have accessed the field. The caller applies the edit. If it does not, or
-        if this raises, the field must be reloaded.
+        `is_reached` means that the method may have accessed the field. The caller applies the edit. If the caller
+        discards the edit, or if this method raises, the field must be reloaded.
         """
         if value is self.value and self._is_dict:
             has_new_factory = getattr(value, "default_factory", None) is not self._default_factory
@@ -379,7 +379,7 @@ class LiveField:
         return [*filter(None, map(self._fingerprints.get, places)), *self._key_fingerprints.values()]
 
     def find_aliases(self) -> None:
-        """After a call, record which of the compared places must also be compared after the next call."""
+        """Find the places that have an alias after a call, because they must be compared after the next call too."""
         if self._is_dict:
             self._track_aliased_entries()
         elif self._has_alias is None:
@@ -570,7 +570,7 @@ class LiveField:
 
 
 def _drop_transient_caches(record: object, loaded: object) -> None:
-    """Revert the attributes in which a read cached unstorable values, to avoid reloading the whole state."""
+    """Revert the attributes in which a read has cached unstorable values. This avoids reloading the whole state."""
     for name in transient_attributes(record).keys() - transient_attributes(loaded).keys():
         remove_attribute(record, name)
         if name in own_attributes(loaded):
@@ -583,7 +583,7 @@ def _require_distinct(distinct_count: int, key_count: int) -> None:
 
 
 def _is_collection(value: object) -> bool:
-    """Return whether a table stores this value by entry or item."""
+    """Return whether a table stores each entry or item of this value separately."""
     return value.__class__ in (dict, defaultdict, list, set)
 
 

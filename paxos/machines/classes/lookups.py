@@ -1,7 +1,8 @@
 """Determines whether code only reads from a table, so that the table need not be compared after a call.
 
-Each use is traced through the bytecode, along with the mutable parts of the table that the expression may evaluate to.
-A use is harmless once no such part remains. An unknown instruction counts as a write, which only costs a comparison.
+Each use of the table is traced through the bytecode. At each instruction, the analysis tracks which mutable parts of
+the table the expression could evaluate to. A use is harmless once no such part remains. An unknown instruction counts
+as a write, which only costs a comparison.
 """
 
 import dis
@@ -61,7 +62,10 @@ class Lookups:
         return self._mutable(item for part in parts for item in held_by(part))
 
     def _consumer(self, index: int, above: int = 0) -> int:
-        """Return the step that consumes this step's result. `above` is the number of values above it on the stack."""
+        """Return the index of the instruction that consumes the result of the instruction at `index`.
+
+        `above` is the number of values above that result on the stack.
+        """
         while True:
             index += 1
             step = self._steps[index]
@@ -77,7 +81,10 @@ class Lookups:
             above += step.stack_effect
 
     def _escapes(self, source: int, parts: list[Any]) -> bool:
-        """Return whether the result of a step, which is one of these parts, may be mutated."""
+        """Return whether the code may mutate the result of the instruction at `source`.
+
+        That result is one of `parts`.
+        """
         parts = self._mutable({id(part): part for part in parts}.values())
         visit = (source, *map(id, parts))
         if not parts or visit in self._followed:
@@ -114,7 +121,7 @@ class Lookups:
         return bool(self._items(parts)) if name in _COPIES else name not in _SEARCHES
 
     def _result_escapes(self, load: int, parts: list[Any]) -> bool:
-        """Like _escapes(), but for the result of the method that this step loads."""
+        """Like _escapes(), but for the return value of the method that is loaded by the instruction at `load`."""
         step = self._steps[load]
         is_called = step.operation in _ATTRIBUTE_LOADS and step.stack_effect == 1
         return self._escapes(self._consumer(load, above=1), parts) if is_called else bool(parts)

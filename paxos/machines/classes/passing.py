@@ -1,4 +1,4 @@
-"""Checks that the arguments and results of a replicated class arrive with all their data, and rejects them otherwise.
+"""Rejects an argument or result of a replicated class that would not arrive with all its data.
 
 msgspec builds a value from its annotation, so a subclass would arrive as its base class, and `__post_init__` would run
 again. The sender therefore decodes its own bytes, and compares the result with the original.
@@ -100,7 +100,7 @@ class Passed(Annotation):
         return super().decode(encoded)
 
     def default_paths(self, encoded: bytes) -> list[str]:
-        """Return the paths of the attributes that have their default values, which a receiver need not declare."""
+        """Return the paths of the attributes that have their default values. A receiver need not declare these."""
         return default_paths(without_zones(encoded), self._declared) if self._has_defaults else []
 
     def require_declared(self, encoded: bytes, defaults: Collection[str]) -> None:
@@ -299,7 +299,10 @@ def _item_types(declared: types.Type) -> Iterable[types.Type]:
 
 
 def _member(declared: types.Type, kinds: Any) -> types.Type | None:
-    """Return the declared type or union member that is an instance of `kinds`. msgspec allows only one such member."""
+    """Return the declared type, or the member of a declared union, that is an instance of `kinds`.
+
+    msgspec allows only one such member in a union. Return None if there is no match.
+    """
     if isinstance(declared, types.Metadata):
         return _member(declared.type, kinds)
     if isinstance(declared, types.UnionType):

@@ -41,7 +41,7 @@ Unknown = dict[int, Mismatch]
 
 @cache
 def hook_of(kind: type) -> str:
-    """Return the name of a record's hook; empty if it has none."""
+    """Return the name of a record's hook, or an empty string if it has none."""
     return next((name for name in ("__post_init__", "__attrs_post_init__") if hasattr(kind, name)), "")
 
 
@@ -53,7 +53,7 @@ def runs_code(kind: type) -> bool:
 
 
 def underived(record: Any) -> list[str]:
-    """Return the attributes that the record's hook may assign, and that the record lacks."""
+    """Return the attributes that the record lacks although its hook may assign them."""
     kind = record.__class__
     assigned = assigned_names(kind, hook_of(kind))
     if not hasattr(record, "__dict__"):
@@ -70,7 +70,8 @@ def build_record(
 ) -> object:
     """Return a record with the attributes that `load` decodes.
 
-    `absent` is what underived() returned when the record was stored; None if derived attributes were left out then.
+    `absent` is what underived() returned when the record was stored. It is None if the record was stored without its
+    derived attributes.
     """
     stored = load(unknown)
     record = _with_defaults(kind, stored)

@@ -1,8 +1,8 @@
 """Distinguishes a memo table from a lost write, when a call only added entries to a dict in the class body.
 
-`check(code)` may fill a memo table and return None, just like a `put(key, value)` whose write is lost. They differ once
-the entry is present: only `put` writes it again. The runner therefore repeats such a call on a copy that records
-writes.
+A method `check(code)` may fill a memo table and return None. That looks just like a method `put(key, value)` whose
+write is lost. The two differ once the entry is present, because only `put` writes it again. The runner therefore
+repeats such a call, with a copy of the dict that records writes.
 """
 
 from collections.abc import Iterator

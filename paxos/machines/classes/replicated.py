@@ -1,8 +1,8 @@
 """Runs a plain class with typed methods and fields as a state machine.
 
 A command or query consists of a method name and its arguments by name. The response is a result, an exception raised by
-a read, or the reason why the method was not called. All are encoded as MessagePack. A query for a method that is not a
-read only checks whether the node could call that method.
+a read, or the reason why the method was not called. All are encoded as MessagePack. If a query names a method that is
+not a read, the node only checks whether it could call that method.
 """
 
 import inspect
@@ -64,7 +64,7 @@ class _Call(Struct, frozen=True, array_like=True):
 
 
 class _DetailedCall(_Call, frozen=True, array_like=True):
-    """A call with additional fields. Replicas that execute calls ignore them, as do all nodes of release 4."""
+    """A call with additional fields. Nodes of release 4 ignore them, and so do replicas that execute logged calls."""
 
     # Whether the caller accepts an exception as a response, and time zones in a result.
     asks_for_details: bool = False
@@ -191,7 +191,7 @@ class Method:
         return encode(_DetailedCall(self.name, plain, zoned_arguments=zoned, default_paths=defaults))
 
     def with_defaults(self, command: bytes) -> bytes:
-        """Fill in a command's defaults, for replicas that replay it after the defaults have changed."""
+        """Add the default arguments to a command, so that a replay uses the same values even if the defaults change."""
         call = _decode_detailed_call(command)
         defaults = self._signature.bind_partial()
         defaults.apply_defaults()
@@ -243,7 +243,8 @@ def bind_call(
     """Return the method of a command or query and a function that calls it, or None if no method matches.
 
     Without `has_zones`, every `datetime` arrives in UTC, as on replicas of release 4. Those replicas also drop
-    attributes that an argument's class does not declare. With `is_checked`, this raises ValueError instead.
+    attributes that an argument's class does not declare. With `is_checked`, this function raises ValueError for such an
+    attribute instead of dropping it.
     """
     kind: type = type(instance)
     try:
@@ -259,7 +260,10 @@ def bind_call(
 
 
 class ReplicatedClass:
-    """Executes the logged calls on an object, as every replica does until the log carries changes (stored.py)."""
+    """Executes the calls in the log on an object.
+
+    Every replica does this until the log carries changes instead of calls (stored.py).
+    """
 
     def __init__(self, instance: object) -> None:
         self.instance = instance
@@ -336,17 +340,17 @@ class ReplicatedClass:
 
 
 class MissingClass:
-    """A stub for a user's machine that cannot be imported or instantiated, or that is rejected.
+    """A stub for a user's state machine that could not be imported or instantiated, or was rejected.
 
     A replica needs no code to apply the changes of a replicated class. A node can therefore run with this stub if its
     stores hold the state as tables (stored.py), and its runner then rejects every call and read. Any other machine must
-    execute the log, so the node does not start without it.
+    execute the log, so the node does not start without that machine's code.
     """
 
     reason: ClassVar[str]
 
     def reject(self) -> None:
-        """Do nothing: a replicated class needs one public method."""
+        """Do nothing. This method exists because a replicated class needs at least one public method."""
 
 
 def missing_class(reason: str) -> type[MissingClass]:

@@ -119,7 +119,7 @@ def _edits(instance: object, fields: list[LiveField], places: Places, is_reached
 
 
 def _used_parts(fields: list[LiveField]) -> dict[int, object]:
-    """Return the records and collections in the places that the last method may have used, by id."""
+    """Return the records and collections that the last method may have used, keyed by id."""
     return {id(part): part for field in fields for one in field.used_fingerprints() for part in one.parts()}
 
 
@@ -163,27 +163,27 @@ class _LiveObject:
         return True
 
     def run(self, method: Callable[[], object]) -> object:
-        """Call a method of the object, and track which fields it accesses if that can save a comparison."""
+        """Call a method of the object. Track which fields it accesses, if doing so can save a comparison."""
         is_needed = any(field.is_compared_whole for field in self._fields.values())
         if self.shared.unknown and not self.shared.is_read:
             method = partial(self._copies.run, method)
         return self._watch.run(method, is_needed=is_needed)
 
     def find_aliases(self) -> None:
-        """Record what the next method could mutate without accessing its field."""
+        """Record which parts of the state have an alias, through which the next method could mutate them."""
         for field in self._fields.values():
             field.find_aliases()
 
     @property
     def problem(self) -> str:
-        """Why a whole field could not be loaded; empty if all could."""
+        """Why some field could not be loaded at all, or an empty string if every field is usable."""
         for field in self._fields.values():
             if reason := field.why_unusable():
                 return reason
         return ""
 
     def edits(self) -> list[Edit]:
-        """Return the last method's changes. Unless they are passed to keep(), the object must be rebuilt."""
+        """Return the last method's changes. The caller must pass them to keep(), or else rebuild the object."""
         edits = _edits(self.instance, list(self._fields.values()), self.shared.places, self._watch.may_have_reached)
         for edit in edits:
             if edit.field in self._constants.certain:
@@ -192,7 +192,7 @@ class _LiveObject:
         return edits
 
     def edits_of_call(self) -> list[Edit]:
-        """Return edits(), including the unstored attributes of the records that were used."""
+        """Like edits(), but also write the attributes that are not stored yet, for each record that the method used."""
         unknown = self.shared.unknown
         if not unknown:
             return self.edits()
@@ -223,7 +223,7 @@ class _LiveObject:
             raise FieldError("", reasons[0])
 
     def used_unstored(self) -> list[Mismatch]:
-        """Return the records with unstored attributes that the last method may have used."""
+        """Return the records that the last method may have used and that have attributes which are not stored yet."""
         unknown = self.shared.unknown
         if not unknown:
             return []
@@ -240,7 +240,8 @@ class _LiveObject:
     def with_first_values(self, edits: list[Edit]) -> list[Edit]:
         """Return the edits, preceded by edits that write the fields that have no table yet.
 
-        This pins the initial values that callers have seen, even if another node or version has different ones.
+        Callers have seen the initial values of those fields. Storing the values preserves them, even if another node or
+        version has different initial values.
         """
         lacking = [field for field in self._fields.values() if field.name not in self._tables]
         if not lacking:
@@ -294,7 +295,7 @@ class Runner:
         self._memo_uses: set[tuple[str, tuple[type, str]]] = set()
 
     def run(self, job: RunnerJob) -> tuple[list[bytes], list[bytes]]:
-        """Run a prefix of the job's reads and of its calls, and return the responses and the encoded outcomes.
+        """Run the job's first reads and first calls, up to a size limit. Return the responses and encoded outcomes.
 
         Reads run first, because they must not see changes that are not in the log yet.
         """
@@ -324,7 +325,7 @@ class Runner:
 
     @property
     def instance(self) -> object | None:
-        """The user's object; None if it is not loaded."""
+        """The user's object, or None if it is not loaded."""
         return self._live.instance if self._live else None
 
     def unload(self) -> None:
@@ -405,7 +406,10 @@ class Runner:
         return result
 
     def _changed_by_read(self, live: _LiveObject) -> str:
-        """Undo a read's changes, and return the changed field. It is empty if the read at most filled caches."""
+        """Undo a read's changes, and return the name of the changed field.
+
+        Return an empty string if the read changed nothing, or only filled caches.
+        """
         try:
             changed = [edit.field for edit in live.edits()]
         except FieldError as error:
@@ -461,9 +465,10 @@ class Runner:
         return outcome
 
     def _has_only_memoized(self, live: _LiveObject, command: bytes, method: Method, lost: list[BodyChange]) -> bool:
-        """Return whether these changes, by a call that stored nothing and returned None, only filled memo tables.
+        """Return whether the `lost` changes only filled memo tables. The call stored nothing and returned None.
 
-        A method that passes this check is never repeated for the same tables, because it may have side effects.
+        The check repeats the call. Once a method has passed, it is never repeated for the same tables, because it may
+        have side effects.
         """
         tables = [change.filled_table for change in lost if change.filled_table]
         if len(tables) < len(lost):
@@ -498,7 +503,10 @@ class Runner:
         return self._rejection(reason)
 
     def _rejection(self, reason: NoResult) -> CallOutcome:
-        """Return the outcome of a call that changed nothing. It is logged too, which confirms that it is current."""
+        """Return the outcome of a call that changed nothing.
+
+        This outcome is written to the log too, which confirms that the call ran on the current state.
+        """
         return CallOutcome(self.version, b"", encode(reason))
 
     def _watched_result(
@@ -564,7 +572,7 @@ def _bound(instance: object, body: bytes, tables: Tables) -> tuple[Method, Calla
 
 
 def _lost_changes(changes: list[BodyChange], *, has_stored: bool, returns_none: bool) -> list[BodyChange]:
-    """Return the changes by which a call kept state in a class attribute. Raises FieldError."""
+    """Return the changes to class attributes that lose state. Raises FieldError if that cannot be determined."""
     try:
         return [change for change in changes if change.is_lost(has_stored=has_stored, returns_none=returns_none)]
     except BaseException as error:

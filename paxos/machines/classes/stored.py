@@ -4,8 +4,8 @@ It never runs the code of the class. The leader's runner does that (paxos/machin
 
 Until the upgrade to release 5 is finalized, the log carries calls, and every replica executes them
 (paxos/machines/classes/replicated.py). The resulting state is the *old state*. The leader replaces it with the
-*conversion*: a change that carries all fields. An old state that cannot be stored is kept, and its calls are executed
-as before.
+*conversion*: a change that carries all fields. If an old state cannot be converted, the replicas keep it, and execute
+calls on it as before.
 
 An old state depends on the node's version of the class, so it never determines whether a change applies. The conversion
 is a change to the empty tables, and the executor compares slots to detect whether an old call has made it stale.
@@ -127,12 +127,15 @@ class StoredClass:
 
     @property
     def takes_calls(self) -> bool:
-        """Whether calls in the log are executed. After the first change, only a deposed leader can propose one."""
+        """Whether the replica executes the calls in the log.
+
+        After the first change, only a deposed leader can still propose a call.
+        """
         return self._old is not None
 
     @property
     def needs_code(self) -> bool:
-        """Whether this replica has executed a call, or may do so. If not, the state was built from changes alone."""
+        """Whether this replica has executed a call, or may yet do so. Otherwise its state came from changes alone."""
         return self.takes_calls or self.old_use_count > 0
 
     @property
@@ -203,8 +206,8 @@ class StoredClass:
     def converter(self) -> Callable[[], bytes]:
         """Return a function that encodes the conversion of the old state, or raises FieldError.
 
-        That takes seconds for a large state, so any thread may call it. Its result or exception is valid only if
-        `old_use_count` has not changed in the meantime.
+        Encoding a large state takes seconds, so the function can be called on any thread. Its result or exception is
+        valid only if `old_use_count` has not changed in the meantime.
         """
         return partial(_conversion, cast(ReplicatedClass, self._old), self.blueprint)
 
@@ -248,7 +251,10 @@ class StoredClass:
         return self._old.execute(command)
 
     def query(self, question: bytes) -> bytes:
-        """Run a read on the caller's thread. A node does this only for an old state, and a checker for any state."""
+        """Run a read on the caller's thread.
+
+        A node calls this only for an old state. A checker calls it for any state.
+        """
         if self._old is not None:
             self.old_use_count += 1
             return self._old.query(question)

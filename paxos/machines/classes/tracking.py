@@ -48,7 +48,7 @@ class FieldWatch:
         self._is_complete = False
 
     def run(self, method: Callable[[], object], *, is_needed: bool) -> object:
-        """Call a method of the object. Unless the watch `is_needed`, every field counts as accessed."""
+        """Call a method of the object. If `is_needed` is false, track nothing, and treat every field as accessed."""
         self._is_complete = False
         if self._subclass is None or not is_needed:
             return method()
@@ -75,7 +75,7 @@ class FieldWatch:
 
 
 def _allows_subclass(kind: type) -> bool:
-    """Return whether a subclass would see every access without running user code. A Struct's subclass would not."""
+    """Return whether a subclass could track every access without running user code. This is false for a Struct."""
     users_bases = [base for base in kind.__mro__ if base.__module__ != "typing" and base is not object]
     has_hook = any(vars(base).keys() & {"__init_subclass__", "__getattribute__", "__class__"} for base in users_bases)
     return type(kind) in (type, ABCMeta) and not has_hook
@@ -236,7 +236,10 @@ def with_tracking(mapping: dict[Any, Any]) -> TrackingDict:
 
 
 class Fingerprint:
-    """The objects held by each part of a value. They are compared by identity, so an equal replacement is a change."""
+    """A record of the objects that each part of a value holds.
+
+    The objects are compared by identity, so replacing one with an equal object counts as a change.
+    """
 
     __slots__ = ("_contents", "_parts", "_transient")
 
@@ -277,7 +280,7 @@ class Fingerprint:
 
 @cache
 def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
-    """Return a function that lists what an object of this type holds; None if it holds nothing."""
+    """Return a function that lists the contents of an object of this type, or None if the type has no contents."""
     # An OrderedDict has its own order, which the methods of `dict` do not see.
     if issubclass(kind, OrderedDict):
         return lambda mapping: [*mapping, *mapping.values()]
@@ -302,7 +305,7 @@ def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
 
 
 class Places:
-    """Counts the places in the state that hold each mutable object. Encoding cannot preserve a shared object."""
+    """Counts how many places in the state hold each mutable object, because encoding cannot preserve sharing."""
 
     def __init__(self) -> None:
         # The number of places that hold each mutable object, by id().
@@ -328,7 +331,7 @@ class Places:
                 self._counts[id(part)] = count - 1
 
     def field_that_shares(self) -> str:
-        """Return a field that received an object that is also in another place, or an empty string."""
+        """Return the name of a field that now shares an object with another place in the state, or an empty string."""
         if not self._suspects:
             return ""
         # An object that merely moved was briefly counted twice, so check its count again.

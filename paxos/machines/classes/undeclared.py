@@ -1,8 +1,9 @@
 """Finds the attributes in an encoded argument that the receiver's version of a class does not declare.
 
-msgspec silently drops them. That is harmless only for an attribute that has its default, which the receiver cannot
-know. The sender therefore lists such attributes by *path*: the chain of attribute names, such as `.lines.currency`. All
-items of a collection share a path. In a record that is encoded as an array, positions replace names.
+msgspec silently drops them. That is harmless only if the attribute has its default value, but the receiver does not
+know the default. The sender therefore lists the attributes that have their defaults. Each is identified by its *path*,
+which is a chain of attribute names such as `.lines.currency`. All items of a collection share a path. In a record that
+is encoded as an array, positions replace names.
 """
 
 from collections.abc import Iterator
@@ -33,7 +34,7 @@ def undeclared_paths(encoded: bytes, declared: types.Type) -> set[str]:
 
 
 def default_paths(encoded: bytes, declared: types.Type) -> list[str]:
-    """Return the paths at which every attribute of a valid value has its default."""
+    """Return each path whose attributes all have their default values. The encoded value must be valid."""
     has_default: dict[str, bool] = {}
     for path, field, value in _attributes(Raw(encoded), declared, ""):
         has_default[path] = has_default.get(path, True) and _is_default(field, value)
@@ -85,7 +86,10 @@ def _parts(value: Raw, declared: types.Type, *, is_map: bool) -> list[tuple[Raw,
 
 
 def _keys_and_values(encoded: bytes) -> list[Raw]:
-    """Split a map by reading it as an array of twice its length, since an encoded record cannot be a dict's key."""
+    """Return the encoded keys and values of a map, alternating.
+
+    The map is read as an array of twice its length, because an encoded record cannot be the key of a dict.
+    """
     header_bytes = _MAP_HEADER_BYTES[encoded[0]]
     count = encoded[0] & 0x0F if header_bytes == 1 else int.from_bytes(encoded[1:header_bytes], "big")
     return _decode_items(b"\xdd" + (2 * count).to_bytes(4, "big") + encoded[header_bytes:])

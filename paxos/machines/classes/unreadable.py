@@ -34,7 +34,7 @@ def reason_of(placeholder: Unreadable) -> str:
 
 
 def stored_bytes(placeholder: Unreadable, codec: object) -> bytes:
-    """Return the value's original encoding. It may move only to a place with the same codec."""
+    """Return the value's original encoding. If `codec` is not the value's original codec, reject the use."""
     state = _state(placeholder)
     if state["codec"] is not codec:
         reject_use(placeholder)

@@ -236,7 +236,7 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
 
 
 def _has_same_extras(one: Any, other: Any, with_private: bool) -> bool:
-    """Compare the properties of two collections of the same type, other than their items."""
+    """Return whether two collections of the same type agree in everything but their items, such as in `maxlen`."""
     if with_private and isinstance(one, tuple) and hasattr(one, "__dict__"):
         kind: type = type(one)
         return describe(_uncached(one), kind) == describe(_uncached(other), kind)
@@ -249,7 +249,10 @@ def _uncached(part: Any) -> list[object]:
 
 
 def holds_data(value: Any, owner: type) -> bool:
-    """Return whether an object is data of the `owner`'s program, as opposed to a library's logger, lock or client."""
+    """Return whether an object is data of the program that defines `owner`.
+
+    A library's logger, lock or client is not data.
+    """
     kind: Any = type(value)
     if _state_reader(kind):
         return True

@@ -4,9 +4,9 @@ MessagePack stores only the instant of a `datetime`, which is decoded in UTC, an
 These *plain* bytes are therefore left unchanged, and a *zoned* encoding wraps them with each original `datetime`, keyed
 by its path.
 
-A class that has run under release 4 may rely on UTC. Its conversion records this in the state, as a table that belongs
-to no field. Release 5 also preserves such a table in snapshots and backups, so the replicas agree without a release
-gate.
+A class that has run under release 4 may rely on UTC. Its conversion (stored.py) records this reliance in the state, as
+a table that belongs to no field. Release 5 also preserves such a table in snapshots and backups, so the replicas agree
+without a check of the cluster version.
 """
 
 from collections.abc import Callable
@@ -46,7 +46,7 @@ def has_zones(instance: object, tables: Tables) -> bool:
 
 
 def is_zoned(encoded: bytes) -> bool:
-    """Return whether release 4 could not decode this argument or result."""
+    """Return whether this argument or result has the zoned encoding, which release 4 cannot decode."""
     return encoded.startswith(_ZONED)
 
 

@@ -1,7 +1,7 @@
 """Take a backup from the data directories of stopped nodes, without Redis.
 
 Opening a store writes to it, so this module reads copies. It never joins the cluster, so it does not check whether a
-store may still vote.
+store is still allowed to vote.
 
 The state comes from the log with the most learned slots, and is rolled forward with the votes of all acceptors
 (paxos/replica/recovery.py).
@@ -76,7 +76,7 @@ class _Copy(NamedTuple):
         return {recorded_cluster_id(store.peer_stores()) for store in (self.acceptor, self.log)} - {""}
 
     def learned(self, slot: int) -> Learned | None:
-        """Return a slot of the log, unless it is truncated or not learned."""
+        """Return a slot of the log, or None if the slot is truncated or not learned."""
         if not self.log.truncated(LOG) <= slot < self.end_slot:
             return None
         return self.log.learned(LOG, slot, limit_bytes=0)[0]  # A page has at least one slot.
@@ -96,12 +96,13 @@ def back_up_directories(
     """Write a backup of the combined data in the directories of stopped nodes, and return its header and summary.
 
     The directories are not modified. The backup includes only the user state machines in `machines`, because their
-    classes are needed to execute the log. If the nodes had others, this raises RejectedError, unless
+    classes are needed to execute the log. If the nodes had other machines, this raises RejectedError, unless
     `allow_missing_machines` is set.
 
     Raises RejectedError if a directory is in use, is damaged, or does not match `cluster` and `cluster_id`. Also raises
-    it if the existing file is newer or from another history, unless `force` is set. Copies of the directories need disk
-    space next to the file, or in TMPDIR if the target is a stream or a file system that cannot hold a store.
+    RejectedError if the existing file is newer or from another history, unless `force` is set. Copies of the
+    directories need disk space next to the file, or in TMPDIR if the target is a stream or a file system that cannot
+    hold a store.
     """
     if not directories:
         raise RejectedError("name at least one directory")
@@ -134,8 +135,8 @@ def back_up_directories(
 def _open_copies(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -> list[_Copy]:
     """Open copies of a directory's stores.
 
-    A node moves stale stores into a `set-aside-N` directory. If it has learned nothing since then, its data is in those
-    stores, so they are opened too.
+    A node moves stale stores into a `set-aside-N` directory. If the node has learned nothing since then, its data is in
+    those stores, so they are opened too.
     """
     copies = [_open_copy(directory, scratch, cluster, stack)]
     if copies[0] is None or not copies[0].end_slot:
@@ -230,7 +231,7 @@ def _check_one_history(copies: Sequence[_Copy]) -> None:
 
 
 def _untrimmed_part(learned: Learned) -> Batch:
-    """Return a slot's value without its commands and trims, which a purge may have rewritten on some nodes only."""
+    """Return a slot's value without its commands and trims, because a purge may have rewritten those on some nodes."""
     batch = decode_batch(learned.value)
     kept = tuple(action for action in batch.actions if not isinstance(action, LogCommand | Trim))
     return replace(batch, actions=kept)
@@ -351,7 +352,7 @@ class _Recovery:
 
 
 def _check_nothing_dropped(next_slot: int, snapshots: dict[_Copy, Verdict]) -> None:
-    """Raise RejectedError if a store shows that the state is missing chosen slots from `next_slot` on."""
+    """Raise RejectedError if a store shows that `next_slot` was chosen, in which case the state is incomplete."""
     for copy, snapshot in snapshots.items():
         # An acceptor truncates only chosen slots, so every slot below its truncation point was chosen.
         if next_slot < max(copy.end_slot, copy.acceptor.truncated(LOG)):
@@ -373,7 +374,7 @@ def _check_snapshot(log: SqliteStorage) -> Verdict:
 
 
 def _has_state(log: SqliteStorage, snapshot: Verdict) -> bool:
-    """Return whether the state can be rebuilt from the snapshot and later slots, as a replica checks at startup.
+    """Return whether the state can be rebuilt from the snapshot and later slots. Replicas check the same at startup.
 
     The snapshot must cover all truncated slots, and the log must reach the slot of its last recorded trim.
     """

@@ -1,7 +1,8 @@
 """Load a backup into a new cluster.
 
-The key-value store records which backup is being restored and how many steps are done, and the log's length shows its
-own progress. A restore therefore keeps no state outside the cluster, and can resume from any host that has the file.
+The key-value store records which backup is being restored and how many steps are done, and the length of the log shows
+how many entries are restored. A restore therefore keeps no state outside the cluster, and can resume from any host that
+has the file.
 
 A *step* is one command that loads a portion of the keys. A *piece* is a chunk of a large value, or of the saved state
 of a user state machine.
@@ -82,7 +83,9 @@ def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> lis
 
 
 def revision_after(header: Header, now_seconds: float) -> int:
-    """Return a revision above any that the original cluster or an earlier restore can have issued since the backup.
+    """Return a revision that is higher than any that can have been issued since the backup.
+
+    Both the original cluster and an earlier restore may have issued revisions.
 
     The current time in microseconds qualifies, because no cluster issues a revision every microsecond. If the clock is
     clearly behind, the result is the backup's revision plus a large gap. That is only a fallback, because the gap may
@@ -135,7 +138,7 @@ class _Loader:
         self._leader = ""
 
     def load(self, done_count: int) -> None:
-        """Load all but the first `done_count` steps of keys, verify everything, and open the store to clients."""
+        """Load the backup, verify it, and open the store to clients. Skip the first `done_count` steps of keys."""
         checksum = self._backup.checksum
         step = 0  # Step 0 has no keys. It starts the restore, and sets the revision at which the store continues.
         # The store ignores completed steps, so a resumed restore can safely send this one again.
@@ -158,13 +161,16 @@ class _Loader:
         self._client.kv.submit(step, timeout=self._timeout).result()
 
     def _load_quota(self) -> None:
-        """Apply the backup's quota, or remove the quota if it had none: the data may not fit a new cluster's quota."""
+        """Apply the backup's quota. If it had none, remove the new cluster's quota, which the data might exceed."""
         # Earlier cluster versions do not support quotas.
         if self._client.kv.release >= QUOTA_RELEASE:
             self._client.kv.call(SetQuota(self._backup.header.quota_bytes), self._timeout)
 
     def _load_machines(self) -> None:
-        """Send every piece. Each replica skips those it already has, and verifies the restored machine's digest."""
+        """Send every piece of the state machines.
+
+        Each replica skips the pieces that it already has, and verifies the digest of each restored machine.
+        """
         for piece in self._records(MachineRecord, "restoring state machine chunks"):
             try:
                 self._client.machine(LOADER).call(encode(LoadPiece(*astuple(piece))), timeout=self._timeout)
@@ -193,7 +199,10 @@ class _Loader:
         return self._append(first=0, commands=())  # Every log ends after revision 0, so one response suffices.
 
     def _append(self, first: int, commands: tuple[LogCommand, ...]) -> int:
-        """Send the leader the entries from revision `first` on. Return the log's end once it is past `first`."""
+        """Send the leader the entries that start at revision `first`.
+
+        Wait until the log has that revision, and return the first revision that the log lacks.
+        """
         thread = thread_of(self._client)
         deadline = time.monotonic() + self._timeout
         offer_at = 0.0
@@ -252,7 +261,7 @@ def _size_in_step(key: SavedKey) -> int:
 
 
 def _pieces(key: KeyRecord) -> Iterator[SavedKey]:
-    """Split a key's value, because the largest value would not fit into a command together with its revisions."""
+    """Split a key's value into pieces, because the largest values do not fit in one command with their metadata."""
     # An empty value still needs one piece.
     for begin in range(0, len(key.value) or 1, _PIECE_BYTES):
         yield SavedKey(

@@ -78,7 +78,10 @@ class State(ABC):
         self.summary.ephemeral_keys_left_out = position - self.summary.keys
 
     def images(self) -> dict[str, Image]:
-        """Return the user state machines by name, or none if the cluster has no id (cluster version below 4)."""
+        """Return the images of the user state machines by name.
+
+        The result is empty if the cluster has no id, as is the case below cluster version 4.
+        """
         if not (self.moment.machines and self.cluster_id):
             return {}
         encoded = bytearray()
@@ -248,7 +251,10 @@ def has_content(path: Path) -> bool:
 
 
 def check_replaceable(path: Path, header: Header, summary: Summary) -> None:
-    """Raise RejectedError unless the file is missing, empty, or a backup of the same history that is not later."""
+    """Raise RejectedError unless the new backup may replace this file.
+
+    The file must be missing, empty, or a backup of the same history that is no newer than the new one.
+    """
     if not has_content(path):
         return
     try:

@@ -1,6 +1,6 @@
 """Keep a backup's unfinished files in a private directory.
 
-A backup removes the directory when it finishes. If it is killed, the next backup does so.
+A backup removes the directory when it finishes. If a backup is killed, the next one removes the directory.
 """
 
 import secrets

@@ -1,7 +1,7 @@
 """Placeholders for user state machines that are unavailable during a backup of data directories.
 
 The fields of replicated classes count against the quota, so they determine which key writes were rejected. A replay of
-the log must track them to arrive at the cluster's keys. This does not need the class's code
+the log must track those fields to arrive at the same keys as the cluster. Tracking them does not need the class's code
 (paxos/machines/classes/stored.py).
 """
 

@@ -31,7 +31,7 @@ _ANSWER_SECONDS = 0.2
 
 
 def join(client: Client, name: str, store_id: str, *, lost: str = "", timeout: float = 10.0) -> Membership:
-    """Make the node `name`, whose acceptor has this store, a member, and return the new membership.
+    """Add the node `name` as a member, with this acceptor store, and return the new membership.
 
     With `lost`, the node replaces that member. A repeated call changes nothing. Raises RejectedError if the change is
     not allowed, and NotDoneError or OutcomeUnknownError as Client.decide() does.
@@ -88,8 +88,9 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
 def require_replicas(members: Membership, leaving: set[str], reports: Reports) -> None:
     """Raise RejectedError if too few of the remaining members could keep the truncated part of the log.
 
-    After a removal the members copy each other's votes, and each then truncates as far as any other has. From then on
-    the truncated slots exist only in replicas' snapshots, and an acceptor-only member has no snapshot.
+    After a removal the members copy each other's votes, and each member then truncates its log as far as any other
+    member has. From then on the truncated slots exist only in replicas' snapshots, and an acceptor-only member has no
+    snapshot.
     """
     replicas = {report.node for report in reports if report.has_state} & {*members.members}
     staying = {*members.members} - leaving
@@ -164,7 +165,7 @@ def decided_members(client: Client, reports: Reports, deadline: float) -> Member
 
 
 def announce(client: Client, members: Membership) -> None:
-    """Query every proposer for the decree of this membership.
+    """Query every proposer for the decree that decided this membership.
 
     A proposer that missed the decision learns it this way, and restarts with these members.
     """
@@ -183,7 +184,7 @@ def _change(
     propose: Callable[[Membership, Reports], Membership],
     timeout: float,
 ) -> Membership:
-    """Propose memberships until the change is done. Concurrent changes may use up numbers meanwhile."""
+    """Propose memberships until the change is done. A concurrent change can take the next number first."""
     deadline = time.monotonic() + timeout
     reports = read_reports(client.status(timeout=min(1.0, timeout)))
     members = reported_members(reports)

@@ -39,8 +39,8 @@ class MemberCommand:
     ) -> None:
         """Create a command that has `timeout` seconds for all its changes.
 
-        With `force`, an even number of members is allowed. `on_delay` is called once with each reason that delays the
-        command noticeably; the default ignores them.
+        With `force`, an even number of members is allowed. `on_delay` is called once for each reason that delays the
+        command noticeably. By default it does nothing.
         """
         self._on_delay = on_delay
         self._client = client
@@ -80,7 +80,7 @@ class MemberCommand:
         return self._step(partial(join, self._client, name, store_id, lost=lost))
 
     def remove(self, names: Sequence[str]) -> Membership:
-        """Remove these members, unresponsive ones first, so that the rest has a voting quorum after each step."""
+        """Remove these members. Unresponsive ones go first, so that a quorum can still vote after each removal."""
         members = self._members()
         # Validate all removals first, so that an impossible one is rejected before any is made.
         left = members
@@ -142,7 +142,7 @@ class MemberCommand:
     def _require_settled(self, members: Membership, expected: set[str]) -> None:
         """Raise NotDoneError unless the change has taken effect.
 
-        That requires that all responding members have this membership, the `expected` nodes vote, and there is a
+        It has taken effect when all responding members have this membership, the `expected` nodes vote, and there is a
         leader.
         """
         # This lets a proposer that missed the decision learn it.

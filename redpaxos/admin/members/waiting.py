@@ -67,7 +67,7 @@ def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str
 
 
 def waiting_warnings(health: Health, waiting: Collection[str]) -> list[NodeWarning]:
-    """Warn about waiting nodes that have a running member's name, or for which no bootstrapped cluster responds."""
+    """Warn about each waiting node that has the name of a running member, or whose cluster does not respond."""
     running = [report.node for report in health.reports if report.has_acceptor]
     duplicate = (
         "another node is waiting under its name, and takes its place only after member replace: stop that node, or "

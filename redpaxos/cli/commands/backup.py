@@ -33,7 +33,10 @@ _REDRAW_SECONDS = 0.2
 
 
 def _offline_machines(context: click.Context, parameter: click.Parameter, texts: tuple[str, ...]) -> "Machines":
-    """Import the state machines. A live backup ignores those in the configuration file, which are for the nodes."""
+    """Import the state machines.
+
+    A backup of a running cluster ignores the machines in the configuration file, because those are for the nodes.
+    """
     is_from_file = context.get_parameter_source("machines") is ParameterSource.DEFAULT_MAP
     if is_from_file and not context.params.get("directories"):
         return ()

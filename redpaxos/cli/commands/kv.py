@@ -363,7 +363,7 @@ def watch(*, prefix: str, from_revision: int | None, node: str, cluster: Cluster
 
 
 def _warn_of_later_revision(client: "Client", revision: int, node: str) -> None:
-    """Warn if the store has not reached the revision yet: it may be from an earlier cluster of the same name."""
+    """Warn if the store has not reached this revision. The revision may be from an earlier cluster of the same name."""
     with suppress(NotDoneError):  # A timeout only skips the warning, and must not end the watch.
         # Even an empty listing includes the store's revision.
         reached = client.kv.ls(limit=0, consistency="stale", node=node, timeout=_WARNING_SECONDS).revision
@@ -400,7 +400,7 @@ def _is_text(value: bytes) -> bool:
 
 
 def _parse(text: bytes) -> "tuple[list[Condition], list[Operation], list[Operation]]":
-    """Return a transaction's conditions, its operations if they hold, and its operations if not."""
+    """Return a transaction's conditions, its `then` operations and its `else` operations."""
     import msgspec
 
     from redpaxos.paxos.published.channels import why_not_json

@@ -197,7 +197,7 @@ def _reading(cluster: Cluster) -> Iterator["Client"]:
 
 
 def _read_from_beginning(read: Callable[[int], Iterator["Entry"]], first_revision: int) -> Iterator["Entry"]:
-    """Yield the whole log. If it is trimmed, print where it begins, once the read has confirmed that."""
+    """Yield the whole log. If it is trimmed, print its first revision, but only after the first read has succeeded."""
     entries = read(first_revision)
     first_entries = list(islice(entries, 1))
     if first_revision > 1:

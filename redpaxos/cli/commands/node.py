@@ -229,7 +229,11 @@ def run(
 
 
 def _started(options: dict[str, Any], joined: dict[str, tuple[str, ...]]) -> "Node":
-    """Start a node. If its stores reject the last --members, use the `joined` lists, as 0.6 did when creating them."""
+    """Start a node.
+
+    If its stores do not match the last --members flag, retry with `joined`, which combines the lists of all repeated
+    flags. Release 0.6 combined them in this way when it created the stores.
+    """
     from redpaxos.actors.storage.base import OptionMismatchError
     from redpaxos.node.options import make_node
 

@@ -34,7 +34,8 @@ class InProcessStage(Stage):
     def kill(self, node: str) -> str:
         """Stop a node.
 
-        It notifies no other node and keeps only its disk, which is as close to kill -9 as one process can get.
+        The node notifies no other node, and only its disk survives. This is the closest equivalent of kill -9 within
+        one process.
         """
         self._nodes.pop(node).stop()
         return "stopped without telling the others (a single process has no kill -9)"

@@ -42,7 +42,7 @@ class Stage(ExitStack, ABC):
 
     @abstractmethod
     def kill(self, node: str) -> str:
-        """Kill a node abruptly, and return a description of how."""
+        """Kill a node abruptly, and return a description of how it was killed."""
 
     @abstractmethod
     def failure(self, node: str) -> str:
@@ -57,5 +57,8 @@ class Stage(ExitStack, ABC):
         return "this cluster cannot be reached from outside its process"
 
     def invitation(self, program: str) -> list[tuple[str, str]]:
-        """Return commands for the user to try on the cluster, each with its purpose. `program` runs redpaxos."""
+        """Return commands for the user to try on the cluster, each with its purpose.
+
+        `program` is the command that runs redpaxos.
+        """
         return []

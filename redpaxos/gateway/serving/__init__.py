@@ -6,11 +6,11 @@ options        how a gateway is set up
 files          reads the users and the certificate, and reloads them on changes
 monitoring     the probes and the metrics, over HTTP
 connection     the bytes of one connection, and its limits
-backlog        its unanswered requests, and which of them were sent together
+backlog        a connection's unanswered requests, and which of them were sent together
 pipelines      what a waiting or failed command means for the commands behind it
 dispatcher     answers one connection's commands
 greetings      the commands about the connection itself: HELLO, AUTH, SELECT, CLIENT, INFO
-transactions   the computed commands, alone or between MULTI and EXEC; SCRIPT
+transactions   the commands that the embedded Redis runs, alone or between MULTI and EXEC; SCRIPT
 subscriptions  SUBSCRIBE, PSUBSCRIBE and their inverses
 shared         the parts that all connections share
 """

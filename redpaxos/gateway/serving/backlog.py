@@ -42,12 +42,12 @@ class Backlog:
 
     @property
     def taken(self) -> int:
-        """The end offset of the last request that has started."""
+        """The end offset of the last request whose execution has started."""
         return self._ends[-1 - len(self.requests)]
 
     @property
     def next_end(self) -> int:
-        """The offset after the first of `requests`."""
+        """The end offset of the next request to be executed, which is the first of `requests`."""
         return self._ends[-len(self.requests)]
 
     @property
@@ -83,7 +83,7 @@ class Backlog:
         self.is_paused = is_paused
 
     def parse_group(self) -> None:
-        """Parse as many requests as a group may have."""
+        """Parse the next group of requests, up to the limits on a group's size."""
         buffer = self.parser.buffer
         least_bytes = len(buffer) - limits.GROUP_BYTES
         most_count = limits.GROUP_COUNT if self.parser.skips else 1  # A login changes the parser's limits.
@@ -104,7 +104,8 @@ class Backlog:
     def look_ahead(self) -> Iterator[tuple[list[bytes], int, bool]]:
         """Yield each valid pending request, its end offset, and whether it was sent separately.
 
-        A request is separate if it did not arrive in the same write as the last request that has started.
+        A request was sent separately if the client did not send it in the same write as the most recently started
+        request.
         """
         breaks = set(self._breaks)
         is_separate = self.taken in breaks

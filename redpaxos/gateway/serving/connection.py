@@ -112,7 +112,10 @@ class GatewayConnection(asyncio.BufferedProtocol):
             self._close()
 
     def drain(self) -> None:
-        """Close the connection once all its requests are answered. A client would repeat a half-answered pipeline."""
+        """Close the connection once all its requests are answered.
+
+        If only part of a pipeline were answered, the client would repeat the pipeline.
+        """
         self._is_draining = True
         if self.answering is None:
             self.end()
@@ -157,7 +160,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
             await asyncio.sleep(_POLL_SECONDS)
 
     def _parse(self) -> bool:
-        """Parse as many requests as a group may have, unless some are left. Return whether there are any."""
+        """Parse the next group of requests, unless parsed requests remain. Return whether any request is ready."""
         assert self._transport is not None
         if self._requests:
             return True
@@ -176,7 +179,10 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._has_left = True
 
     def _check_progress(self) -> None:
-        """Allow only lock releases once a group is slow, because the client may have reconnected to resend it."""
+        """After a disconnect, allow only lock releases if the current group of requests takes too long.
+
+        The client may have reconnected in order to send those requests again.
+        """
         seconds = self._progress_at + limits.CLOSED_SECONDS - self._loop.time()
         if seconds > 0:
             self._drain_timer = self._loop.call_later(seconds, self._check_progress)

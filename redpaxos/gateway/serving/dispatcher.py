@@ -142,7 +142,10 @@ class Dispatcher:
         return self.greeting.protocol == 2 and bool(self._topics.subscribed)
 
     async def _answer_lock_group(self, caller: Caller, requests: deque[ParsedRequest]) -> bool:
-        """Answer the first requests if they are lock commands that can share a commit. Return whether they are."""
+        """Answer the first requests if they are lock commands that can share a commit.
+
+        Return whether any request was answered.
+        """
         if self.greeting.user is None or self._only_listens or self._transactions.is_queueing:
             return False
         group = []
@@ -184,7 +187,10 @@ class Dispatcher:
         return self._guard.safe_to_retry(results, is_new_failure=is_new_failure, is_overtaken=is_overtaken)
 
     def _refusal_of(self, request: ParsedRequest) -> NotDoneError | None:
-        """Return why a request must not run. MULTI queues as usual, so that EXEC is refused as a whole."""
+        """Return the error for a request that must not run, or None.
+
+        Commands after MULTI are queued as usual. The EXEC is refused instead, and with it the whole transaction.
+        """
         if isinstance(request, RefusalError) or self.greeting.user is None:
             return None
         is_exec = request[0] == b"EXEC"
@@ -201,7 +207,7 @@ class Dispatcher:
         return isinstance(request, RefusalError) or request[0] in _GROUPED
 
     async def _begin(self, caller: Caller, request: ParsedRequest) -> _Step:
-        """Prepare a computed command, or execute any other."""
+        """Prepare a command that the embedded Redis runs, or execute any other command directly."""
         error: RedpaxosError
         if isinstance(request, RefusalError):
             error = request

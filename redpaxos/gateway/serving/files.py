@@ -20,7 +20,7 @@ class ChangingFiles(Generic[T]):
     """A value loaded from files that may change. If they become invalid, the last valid value stays in effect."""
 
     def __init__(self, paths: list[str], read: Callable[[], T]) -> None:
-        """Propagates the ConfigurationError of `read`."""
+        """Load the value by calling `read`. A ConfigurationError from this first call propagates."""
         self._paths = paths
         self._read = read
         # Contents are compared, because Kubernetes and certbot replace links, and the modification time may stay the

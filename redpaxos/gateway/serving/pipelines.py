@@ -1,11 +1,13 @@
 """Decide what a waiting or failed command means for the commands behind it on its connection.
 
-Clients retry more than the command that got TRYAGAIN. go-redis repeats a whole pipeline if that is its first reply, and
-Redisson repeats all failed commands of a batch if it is the last error. No command received behind a TRYAGAIN may
-therefore take effect. Where that cannot be guaranteed, or a nearby write has an unknown outcome, the reply is UNKNOWN.
+Clients retry more than the command that got TRYAGAIN. go-redis repeats a whole pipeline if the first reply is TRYAGAIN.
+Redisson repeats all failed commands of a batch if the last error is TRYAGAIN. A command that was received behind a
+TRYAGAIN must therefore not take effect. Where that cannot be guaranteed, or a nearby write has an unknown outcome, the
+reply is UNKNOWN.
 
 A write behind a waiting LOCK waits too, and is refused if the lock is not granted. But many clients send the commands
-of all their tasks over one connection, and replies keep their order. So the wait ends if it would block a lock holder.
+of all their tasks over one connection, and replies keep their order. The LOCK therefore stops waiting if it would delay
+the commands of a lock holder.
 """
 
 import asyncio
@@ -42,7 +44,7 @@ def may_wait(request: ParsedRequest) -> bool:
 class PipelineGuard:
     """Enforces the pipeline rules for one connection.
 
-    Each `_until` is the backlog offset up to which a rule applies.
+    Each attribute whose name ends in `_until` is the backlog offset up to which a rule applies.
     """
 
     def __init__(self, backlog: Backlog) -> None:
@@ -74,7 +76,7 @@ class PipelineGuard:
         return self._wait_ended
 
     def watch(self, waiter: list[bytes] | None) -> None:
-        """Record the LOCK that may start waiting now, or None once it has finished."""
+        """Record the LOCK request that might start waiting now. Pass None once that request has finished."""
         self._waiter = waiter
         if self._timer is not None:
             self._timer.cancel()
@@ -82,7 +84,7 @@ class PipelineGuard:
         self.note_arrival()
 
     def note_arrival(self) -> None:
-        """Check soon whether the commands behind a waiting LOCK can wait."""
+        """Schedule a check of whether the commands behind a waiting LOCK can afford to wait."""
         if self._waiter is not None and self._timer is None and self._backlog.received > self._backlog.taken:
             self._timer = self._loop.call_later(_LOOK_SECONDS, self._look_behind, self._waiter)
 
@@ -185,7 +187,7 @@ class PipelineGuard:
         self._refuse_unread_writes()
 
     def _refuse_unread_writes(self) -> None:
-        """Block the writes in the part of a failed LOCK's pipeline that has not been read yet, if there is one."""
+        """Block the writes in the rest of a failed LOCK's pipeline, if part of that pipeline has not been read yet."""
         if self._backlog.is_paused or self._backlog.is_cut:
             self._refuses_unread = True
             self._unread_deadline = self._loop.time() + limits.ANSWER_SECONDS
@@ -193,10 +195,11 @@ class PipelineGuard:
     # ---- replying ----------------------------------------------------------------------------------------------------
 
     def safe_to_retry(self, results: list[Result], *, is_new_failure: bool, is_overtaken: bool = False) -> list[Result]:
-        """Return the results of the last commands, with TRYAGAIN only where a client may repeat the pipeline.
+        """Return the results of the last commands, with UNKNOWN in place of each TRYAGAIN that is not safe to retry.
 
-        If `is_new_failure` is false, the fate of the following commands is already decided. `is_overtaken` means that a
-        command succeeded behind one that was not executed.
+        A client may react to TRYAGAIN by repeating the whole pipeline. If `is_new_failure` is false, it is already
+        decided whether the following commands run. `is_overtaken` means that a command succeeded although an earlier
+        one was not executed.
         """
         backlog = self._backlog
         unknown = [index for index, result in enumerate(results) if isinstance(result, OutcomeUnknownError)]

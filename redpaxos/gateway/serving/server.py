@@ -140,7 +140,10 @@ class Gateway:
             _log.warning("the gateway refuses commands for now: %s", error, extra={"event": "not_ready"})
 
     async def _monitor_contact(self) -> None:
-        """Detect when the cluster stops responding. It counts intervals, so a gateway pause is not an outage."""
+        """Detect when the cluster stops responding.
+
+        This counts silent intervals instead of elapsed time, so that a pause of the gateway is not taken for an outage.
+        """
         store = self.parts.store
         silent_count = 0
         while True:
@@ -207,7 +210,7 @@ class Gateway:
             connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
 
     async def _finish_commands(self) -> None:
-        """Answer the received commands, which their clients would otherwise resend, and close all connections."""
+        """Answer the commands already received, so that clients do not resend them. Then close all connections."""
         for connection in self._connections:
             connection.drain()
         answering = [connection.answering for connection in self._connections if connection.answering is not None]

@@ -61,7 +61,10 @@ class Topics:
         return b"".join(confirmations) or self._confirmation(words[0], resp.nil(caller.protocol))
 
     def deliver(self, topic: Topic, channel: bytes, message: bytes) -> None:
-        """Send a message if the user may read its channel. Permissions can change, and patterns can be broader."""
+        """Send a message if the user is allowed to read its channel.
+
+        Each message is checked, because permissions can change, and a pattern can match channels that are not allowed.
+        """
         user = self._greeting.user
         if user is not None and channel.decode().startswith(user.channels):
             head = [b"pmessage", topic.name] if topic.is_pattern else [b"message"]

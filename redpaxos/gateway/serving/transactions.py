@@ -1,4 +1,4 @@
-"""Prepare one connection's computed commands, individually or as a MULTI/EXEC transaction."""
+"""Prepare one connection's commands for the embedded Redis, individually or as a MULTI/EXEC transaction."""
 
 from collections.abc import Callable
 from functools import partial
@@ -52,7 +52,7 @@ class Transactions:
         self._watched: dict[str, WatchedKey] = {}
 
     async def run(self, caller: Caller, words: list[bytes]) -> PreparedCommand | bytes:
-        """Prepare one computed command."""
+        """Prepare one command for the embedded Redis."""
         prepared = await self._prepared(caller, words)
         if isinstance(prepared, bytes):
             return prepared
@@ -161,7 +161,10 @@ class Transactions:
         )
 
     async def _all_prepared(self, caller: Caller, requests: list[list[bytes]]) -> list[Instruction | bytes]:
-        """Prepare each request. A short EVALSHA may stand for a long script, so the size is checked again."""
+        """Prepare each request.
+
+        The total size is checked again, because a short EVALSHA can expand to a long script.
+        """
         prepared = []
         size_bytes = 0
         for words in requests:
@@ -205,7 +208,7 @@ class Transactions:
 
 
 def _checked_keys(caller: Caller, words: list[bytes]) -> list[bytes]:
-    """Return a request's keys. Raises RefusalError if the user may not use one of them, or the channel."""
+    """Return a request's keys. Raises RefusalError if the user is denied one of them, or the channel of a PUBLISH."""
     keys = KEY_FINDERS[words[0]](words)
     for key in keys:
         caller.user.key(key)
