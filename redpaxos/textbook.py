@@ -55,6 +55,7 @@ from redpaxos.channels.names import Channels
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, NodeFailedError, NotDoneError, OutcomeUnknownError, UndecidedError
+from redpaxos.iteration import Iteration
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import ConfigurationError
@@ -99,6 +100,8 @@ _RECOVERY_SECONDS = 4.0
 _START_SECONDS = 5.0
 _REPORT_SECONDS = 10.0
 _POLL_SECONDS = 0.005
+# How often a wait for the decision checks whether it is still wanted.
+_FOLLOW_SECONDS = 10.0
 # The prefix of generated cluster names.
 _PRIVATE_PREFIX = "textbook-"
 # The advice in a client's errors, up to the address in parentheses.
@@ -367,17 +370,17 @@ class _Runtime:
                 error.args = (_STATUS_ADVICE.sub(lambda _: advice, error.args[0]), *error.args[1:])
             raise
 
-    def follow_decision(self) -> Iterator[Decision]:
+    def follow_decision(self, is_wanted: Callable[[], bool]) -> Iterator[Decision]:
         decision = None
         while decision is None:
             try:
-                decision = self.decision(_REPORT_SECONDS)
+                decision = self.decision(_FOLLOW_SECONDS)
             except (UndecidedError, NotDoneError):  # The feed outlasts an outage of the network.
-                if self._is_closing.wait(_POLL_SECONDS):
+                if self._is_closing.wait(_POLL_SECONDS) or not is_wanted():
                     return
         yield replace(decision, revision=0)
 
-    def follow_log(self, from_revision: int | None) -> Iterator[Decision]:
+    def follow_log(self, from_revision: int | None) -> Iteration[Decision]:
         return self._client.log(from_revision, follow=True, node=self.name, timeout=math.inf)
 
     def decision(self, timeout: float | timedelta) -> Decision:

@@ -30,12 +30,17 @@ class Feed:
         receiver: pykka.ActorRef[Any],
         closing: threading.Event,
         fail: Callable[[Exception], None],
+        stop_other: Callable[[], None] | None = None,
     ) -> None:
-        """Start the thread. It ends when `closing` is set, and calls `fail` if it cannot continue without a gap."""
+        """Start the thread. It ends when `closing` is set, and calls `fail` if it cannot continue without a gap.
+
+        With `stop_other`, it outlasts its decisions, and calls that function once either actor has stopped.
+        """
         self._decisions = decisions
         self._receiver = receiver
         self._closing = closing
         self._fail = fail
+        self._stop_other = stop_other
         self.thread = start_thread("redpaxos-feed", self._run)
 
     def _run(self) -> None:
@@ -46,6 +51,10 @@ class Feed:
         except Exception as error:
             if not self._closing.is_set():
                 self._fail(error)
+        if self._stop_other is not None:
+            while self._receiver.is_alive() and not self._closing.is_set():
+                self._closing.wait(_CHECK_SECONDS)
+            self._stop_other()
 
     def _send_all(self) -> None:
         sent_count = 0

@@ -18,7 +18,7 @@ from redpaxos.actors.textbook.messages import receipt_of
 from redpaxos.actors.textbook.reference import MemberRef, reference_for_caller
 from redpaxos.actors.textbook.runtime import Directory, Network, Runtime
 from redpaxos.support.signatures import signature_of
-from redpaxos.support.threads import start_thread
+from redpaxos.support.threads import OWN_FLAG, start_thread
 
 T = TypeVar("T")
 
@@ -155,12 +155,16 @@ class Member(pykka.ThreadingActor):
         self.stop()
 
     def stop(self) -> None:
-        """Stop the actor after the messages in its inbox; idempotent. Blocks unless called on the actor's thread."""
+        """Stop the actor after the messages in its inbox; idempotent.
+
+        Blocks unless called on the actor's thread or on a redpaxos thread, which the actor may need in order to stop.
+        """
         if not self.__is_actor:
             self._close_runtime()
             return
         self.__reference.stop(block=False)
-        if threading.current_thread() is not self.__thread:
+        caller = threading.current_thread()
+        if caller is not self.__thread and not hasattr(caller, OWN_FLAG):
             self.__has_thread.wait()
             self.__thread.join()
 

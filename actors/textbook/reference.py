@@ -43,12 +43,12 @@ class MemberRef(pykka.ActorRef[A]):
                 result.set_get_hook(partial(_was_alive, reply))
                 return result.get(timeout=timeout) if block else result
             was_alive = self.is_alive()
-            self._member.stop()
-            return was_alive
+            own_result = self._member.stop()
+            return was_alive if own_result is None else own_result
 
     def __enter__(self) -> Self:
-        self._member.__enter__()
-        return self
+        entered: Self = self._member.__enter__()
+        return self if entered is self._member else entered
 
     def __exit__(self, *error: object) -> Any:
         return self._member.__exit__(*error)

@@ -83,5 +83,8 @@ class Learner(Member):
             raise ValueError(f"from_revision must be 1 or more, found {from_revision!r}")
         if self._paxos_closing.is_set():
             raise pykka.ActorDeadError(f"learner {self.name} has stopped")
-        for decisions in (self._paxos_runtime.follow_decision(), self._paxos_runtime.follow_log(from_revision)):
-            self._join_at_close(Feed(decisions, receiver, self._paxos_closing, self._fail_actor).thread)
+        decision = self._paxos_runtime.follow_decision(receiver.is_alive)
+        entries = self._paxos_runtime.follow_log(from_revision)
+        # While the log is idle, its feed cannot notice that the receiver has stopped, so the other feed stops it.
+        for decisions, stop_other in ((decision, entries.stop), (entries, None)):
+            self._join_at_close(Feed(decisions, receiver, self._paxos_closing, self._fail_actor, stop_other).thread)

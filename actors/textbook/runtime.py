@@ -1,7 +1,7 @@
 """Define what a member needs from its node and its network. redpaxos.textbook implements both."""
 
 import os
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from datetime import timedelta
 from typing import Any, Protocol
 
@@ -9,6 +9,13 @@ from redpaxos.actors.textbook.interception import Interceptor
 from redpaxos.decisions import Decision
 
 Directory = str | os.PathLike[str]
+
+
+class Entries(Iterator[Decision], Protocol):
+    """The entries of the log."""
+
+    def stop(self) -> None:
+        """End the iteration, even while it waits. Any thread may call this."""
 
 
 class Runtime(Protocol):
@@ -34,10 +41,10 @@ class Runtime(Protocol):
     def decision(self, timeout: float | timedelta) -> Decision:
         """Return the chosen value of the network's decree. Raises UndecidedError if the node learns none in time."""
 
-    def follow_decision(self) -> Iterator[Decision]:
-        """Yield the chosen value of the network's decree as soon as the node has learned it."""
+    def follow_decision(self, is_wanted: Callable[[], bool]) -> Iterator[Decision]:
+        """Yield the chosen value of the network's decree once the node has learned it. Give up if not wanted."""
 
-    def follow_log(self, from_revision: int | None) -> Iterator[Decision]:
+    def follow_log(self, from_revision: int | None) -> Entries:
         """Yield the entries of the log as the node learns them, reading one page at a time."""
 
 

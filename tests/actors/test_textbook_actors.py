@@ -4,7 +4,7 @@ import random
 import subprocess
 import sys
 import threading
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from dataclasses import replace
 from queue import SimpleQueue
 
@@ -28,12 +28,14 @@ from redpaxos.textbook import (
     Learner,
     Message,
     Nack,
+    Network,
     Prepare,
     Promise,
     Proposer,
     memory_network,
     redis_network,
 )
+from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.transport.inbox import wait_until
 
 SECONDS = 30
@@ -359,6 +361,46 @@ def test_a_subclass_keeps_its_special_methods_and_attributes_whatever_their_name
     assert pykka.ActorRegistry.stop_all() == [True, True]
 
 
+def test_a_subclass_keeps_the_results_of_its_enter_and_stop(network):
+    class Own(Acceptor):
+        def __enter__(self):
+            return "entered"
+
+        def stop(self):
+            super().stop()
+            return "summary"
+
+    with Own.start(network, 1, [1]) as entered:
+        assert entered == "entered"
+    assert Own.start(memory_network(), 1, [1]).stop() == "summary"
+
+
+@pytest.mark.parametrize(("name", "thread"), [("a1", "AcceptorActor-a1"), ("p1", "redpaxos-client")])
+def test_a_transport_may_stop_the_actor_that_publishes(name, thread):
+    victims, stopped = [], threading.Event()
+
+    class Crashing(MemoryTransport):
+        def publish(self, channel, payload):
+            super().publish(channel, payload)
+            if victims and threading.current_thread().name == thread:
+                victims[0].stop()
+                stopped.set()
+
+    hub = MemoryHub()
+    network = Network(lambda: Crashing(hub))
+    actors = {"a1": Acceptor.start(network, 1, [1]), "p1": Proposer.start(network, 1, [1])}
+    victims.append(actors[name])
+    threading.Thread(target=propose_regardless, args=(actors["p1"],), daemon=True).start()
+    assert stopped.wait(SECONDS)
+    assert actors[name].actor_stopped.wait(SECONDS)
+    actors[name].stop()  # Unlike the transport's call, this one waits for the threads.
+
+
+def propose_regardless(proposer):
+    with suppress(redpaxos.NotDoneError, redpaxos.OutcomeUnknownError):
+        proposer.propose("blue", timeout=SECONDS)
+
+
 def test_proxies_name_the_acceptors_and_on_stop_may_propose(network):
     values = []
 
@@ -448,6 +490,24 @@ def test_a_learner_fails_rather_than_skip_trimmed_values(network):
     wait_until(lambda: learner.report()["first_revision"] == 3, "the learner has trimmed its log")
     learner.subscribe(Collector.start(SimpleQueue()), from_revision=1)
     assert isinstance(failures.get(timeout=SECONDS), redpaxos.TrimmedError)
+
+
+@pytest.mark.parametrize("is_decided", [False, True])
+def test_the_threads_of_a_subscription_end_with_its_receiver(network, monkeypatch, is_decided):
+    monkeypatch.setattr("redpaxos.textbook._FOLLOW_SECONDS", 0.01)
+    Acceptor.start(network, 1, [1])
+    proposer, learner = Proposer.start(network, 1, [1]), Learner.start(network, 1, [1])
+    receiver = Collector.start(seen := SimpleQueue())
+    before = set(threading.enumerate())
+    learner.subscribe(receiver)
+    feeds = [thread for thread in set(threading.enumerate()) - before if thread.name == "redpaxos-feed"]
+    assert feeds
+    if is_decided:
+        proposer.propose("blue", timeout=SECONDS)
+        assert seen.get(timeout=SECONDS).value == "blue"
+    receiver.stop()
+    wait_until(lambda: not any(thread.is_alive() for thread in feeds), "the feeds have ended")
+    assert learner.report()["revision"] == 0
 
 
 def test_subscribe_refuses_bad_arguments(network):
