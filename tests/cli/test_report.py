@@ -54,6 +54,7 @@ def test_without_redis_it_prints_the_rest_and_why(redpaxos, tmp_path):
     assert result.stdout.startswith(f"versions:\n  redpaxos: {__version__}\n")
     assert f"servers:\n  {tmp_path}/none:\n    connection: failed: " in result.stdout
     assert "status:\n  healthy: false\n  line: " in result.stdout
+    assert "  well: false" in result.stdout.splitlines()  # The former name, which scripts may search for.
 
 
 @pytest.mark.parametrize("command", ["echo hush", "PASSWORD=hush fetch", "/hush/fetch --token hush"])

@@ -158,10 +158,10 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
         "options": shown_options(options),
         "settings": changed_settings(settings),
         "servers": {address.name: server_findings(address, cluster.name, servers) for address in addresses},
-        "status": _status(cluster, timeout),
+        "status": with_aliases(_status(cluster, timeout)),
     }
     if as_json:
-        print_json(parts | {part: with_aliases(parts[part]) for part in ("options", "settings", "status")})
+        print_json(parts | {part: with_aliases(parts[part]) for part in ("options", "settings")})
     else:
         _print_outline(parts)
 
