@@ -256,8 +256,9 @@ def _lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
 class AsyncWrapper(Generic[S]):
     """Base class for async wrappers around objects with blocking methods."""
 
-    def __init__(self, wrapped: S) -> None:
-        self._wrapped = wrapped
+    def __init__(self, behind: S) -> None:
+        # The parameter's name is part of the public API.
+        self._wrapped = behind
 
     def __repr__(self) -> str:
         return repr_of(self, vars(self).get("_wrapped"), "async ")

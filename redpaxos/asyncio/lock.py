@@ -168,9 +168,9 @@ class Lock(AsyncWrapper[locks.Lock]):
     claims = AsyncMethod(locks.Lock.claims)
     observe = AsyncIteration(locks.Lock.observe)
 
-    def __init__(self, wrapped: locks.Lock) -> None:
-        super().__init__(wrapped)
-        wrapped.callers = _Tasks()
+    def __init__(self, behind: locks.Lock) -> None:
+        super().__init__(behind)
+        behind.callers = _Tasks()
 
     @property
     def name(self) -> str:

@@ -60,11 +60,11 @@ class ReadWriteLock(AsyncWrapper[recipes.ReadWriteLock]):
 
     holders = AsyncMethod(recipes.ReadWriteLock.holders)
 
-    def __init__(self, wrapped: recipes.ReadWriteLock) -> None:
-        super().__init__(wrapped)
-        self.name = wrapped.name
-        self.read = SharedLock(wrapped.read)
-        self.write = SharedLock(wrapped.write)
+    def __init__(self, behind: recipes.ReadWriteLock) -> None:
+        super().__init__(behind)
+        self.name = behind.name
+        self.read = SharedLock(behind.read)
+        self.write = SharedLock(behind.write)
 
 
 class QueueItem(AsyncWrapper[recipes.QueueItem]):
@@ -79,15 +79,15 @@ class QueueItem(AsyncWrapper[recipes.QueueItem]):
     done = AsyncMethod(recipes.QueueItem.done)
     release = AsyncMethod(recipes.QueueItem.release)
 
-    def __init__(self, wrapped: recipes.QueueItem) -> None:
-        super().__init__(wrapped)
+    def __init__(self, behind: recipes.QueueItem) -> None:
+        super().__init__(behind)
         # aenter_held() calls this to release the item if an exception interrupts entry into an `async with`.
-        self._abandon = wrapped._abandon  # noqa: SLF001 - the object that this wraps.
-        self.id = wrapped.id
-        self.value = wrapped.value
-        self.attempt = wrapped.attempt
-        self.token = wrapped.token
-        self.guard = wrapped.guard
+        self._abandon = behind._abandon  # noqa: SLF001 - the object that this wraps.
+        self.id = behind.id
+        self.value = behind.value
+        self.attempt = behind.attempt
+        self.token = behind.token
+        self.guard = behind.guard
 
     @property
     def lost(self) -> Event:
@@ -113,9 +113,9 @@ class Queue(AsyncWrapper[recipes.Queue]):
     put = AsyncMethod(recipes.Queue.put)
     size = AsyncMethod(recipes.Queue.size)
 
-    def __init__(self, wrapped: recipes.Queue) -> None:
-        super().__init__(wrapped)
-        self.name = wrapped.name
+    def __init__(self, behind: recipes.Queue) -> None:
+        super().__init__(behind)
+        self.name = behind.name
 
     @hides_unknown
     async def get(self, *, timeout: float | timedelta | None = None, **unknown: Never) -> QueueItem:
@@ -136,9 +136,9 @@ class Counter(AsyncWrapper[recipes.Counter]):
     add = AsyncMethod(recipes.Counter.add)
     value = AsyncMethod(recipes.Counter.value)
 
-    def __init__(self, wrapped: recipes.Counter) -> None:
-        super().__init__(wrapped)
-        self.name = wrapped.name
+    def __init__(self, behind: recipes.Counter) -> None:
+        super().__init__(behind)
+        self.name = behind.name
 
 
 class Ids(AsyncWrapper[recipes.Ids]):
@@ -151,9 +151,9 @@ class Ids(AsyncWrapper[recipes.Ids]):
 
     next = AsyncMethod(recipes.Ids.next)
 
-    def __init__(self, wrapped: recipes.Ids) -> None:
-        super().__init__(wrapped)
-        self.name = wrapped.name
+    def __init__(self, behind: recipes.Ids) -> None:
+        super().__init__(behind)
+        self.name = behind.name
 
 
 class Barrier(AsyncWrapper[recipes.Barrier]):
@@ -166,10 +166,10 @@ class Barrier(AsyncWrapper[recipes.Barrier]):
 
     wait = AsyncMethod(recipes.Barrier.wait)
 
-    def __init__(self, wrapped: recipes.Barrier) -> None:
-        super().__init__(wrapped)
-        self.name = wrapped.name
-        self.parties = wrapped.parties
+    def __init__(self, behind: recipes.Barrier) -> None:
+        super().__init__(behind)
+        self.name = behind.name
+        self.parties = behind.parties
 
 
 class Party(AsyncWrapper[recipes.Party]):
@@ -187,9 +187,9 @@ class Party(AsyncWrapper[recipes.Party]):
     members = AsyncMethod(recipes.Party.members)
     observe = AsyncIteration(recipes.Party.observe)
 
-    def __init__(self, wrapped: recipes.Party) -> None:
-        super().__init__(wrapped)
-        self.name = wrapped.name
+    def __init__(self, behind: recipes.Party) -> None:
+        super().__init__(behind)
+        self.name = behind.name
 
     @property
     def lost(self) -> Event:
