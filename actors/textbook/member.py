@@ -27,6 +27,7 @@ _log = logging.getLogger("redpaxos")
 _OMITTED: Any = object()
 # The cleanup for the running start() if it fails. Pykka gives it no access to the actor in that case.
 _undo: ContextVar[ExitStack] = ContextVar("undo")
+_START_ARGUMENT_COUNT = 3
 
 
 def _shows_arguments_of(method: Any) -> Callable[[T], T]:
@@ -231,8 +232,15 @@ def _takes_node(kind: type[Member], args: tuple[Any, ...], kwargs: dict[str, Any
     if kind.__init__ is Member.__init__:
         return False
     names = list(signature_of(kind.__init__).parameters)
-    has_other_names = _accepts(kind, None, None) and not _accepts(kind, *args, **kwargs) and "name" not in names
-    return names[1:3] == ["node", "network"] or has_other_names
+    if names[1:3] == ["node", "network"]:
+        return True
+    if "name" in names or not _accepts(kind, None, None):
+        return False
+    if not _accepts(kind, *args, **kwargs):
+        return True
+    # The three arguments of start() may fit by chance, because the constructor has an optional third parameter.
+    takes_any_count = _accepts(kind, *[None] * len(names))
+    return len(args) == _START_ARGUMENT_COUNT and "acceptors" not in names and not takes_any_count
 
 
 def _accepts(kind: type[Member], /, *args: Any, **kwargs: Any) -> bool:
