@@ -123,9 +123,14 @@ class Network:
     _nodes: dict[str, Node] = field(default_factory=dict, init=False, repr=False, compare=False)
     # Set once a propose() has returned, so learners know to wait. They get the value itself only from messages.
     _decided: threading.Event = field(default_factory=threading.Event, init=False, repr=False, compare=False)
+    # Set once the log may be in use. The nodes elect a leader for it even if it is not, and on_receive() is spared
+    # those messages, which would confuse a study of one value.
+    _uses_log: threading.Event = field(default_factory=threading.Event, init=False, repr=False, compare=False)
 
     def __post_init__(self) -> None:
         warn_of_unknown_variables()
+        if not self.cluster.startswith(_PRIVATE_PREFIX):
+            self._uses_log.set()
 
     def __call__(self) -> Transport:
         return self.connect()
@@ -297,6 +302,7 @@ class _Runtime:
         self._network = network
         self._nodes = network._nodes  # noqa: SLF001
         self._decided = network._decided  # noqa: SLF001
+        self._uses_log = network._uses_log  # noqa: SLF001
         self._held = ExitStack()
         self._is_closing = threading.Event()
 
@@ -304,8 +310,7 @@ class _Runtime:
         node = self._node
         network = self._network
         if interceptor is not None and isinstance(node, _MemberNode):
-            # The nodes elect a leader for the log even if nobody uses it, which would confuse a study of one value.
-            interceptor.diverts_log = not network.cluster.startswith(_PRIVATE_PREFIX)
+            interceptor.diverts_log = self._uses_log
             node.intercept(interceptor)
             self._held.callback(interceptor.join)
         self._held.callback(node.release_stores)
@@ -353,6 +358,7 @@ class _Runtime:
         return decision
 
     def append(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
+        self._uses_log.set()
         with self._naming_missing_acceptors():
             return self._client.propose(value, id=request_id, timeout=timeout)
 

@@ -31,7 +31,8 @@ class Interceptor:
         """Both functions are called on the node's threads, and must not block."""
         self.receive = receive
         self.fail = fail
-        self.diverts_log = False
+        # The log's messages are diverted once this is set.
+        self.diverts_log = threading.Event()
         # The thread of the latest cycle.
         self.thread: threading.Thread | None = None
 
@@ -70,7 +71,7 @@ class _DivertingCycle(Cycle):
     def _dispatch(self, group: str, source: str, message: Message) -> None:
         if isinstance(message, Suspected):
             self._suspicions[message.member] += 1
-        is_diverted_group = self._interceptor.diverts_log if group == LOG else bool(decree_name(group))
+        is_diverted_group = self._interceptor.diverts_log.is_set() if group == LOG else bool(decree_name(group))
         if not is_diverted_group or message is self._current or not isinstance(message, messages.WirePaxos):
             super()._dispatch(group, source, message)
             return

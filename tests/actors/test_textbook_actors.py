@@ -291,6 +291,30 @@ def test_a_directory_keeps_the_vote_and_allows_one_user_at_a_time(network, tmp_p
     assert Proposer.start(network, 2, [1]).propose("red", timeout=SECONDS).value == "blue"
 
 
+def test_a_constructor_for_release_6_may_have_other_names_and_an_option(network):
+    class Labelled(Acceptor):
+        def __init__(self, n, net, label="default"):
+            super().__init__(n, net)
+            self.label = label
+
+    assert Labelled.start(network, 1, [1]).label == "default"
+
+
+def test_the_accept_of_an_append_can_be_dropped_and_is_sent_again(network):
+    dropped = SimpleQueue()
+
+    def receive(message, pass_on):
+        if isinstance(message, Accept) and message.value == ["tea"] and dropped.empty():
+            dropped.put(message)
+        else:
+            pass_on(message)
+
+    scripted(Acceptor, receive).start(network, 1, [1])
+    assert Proposer.start(network, 1, [1]).append("tea", timeout=SECONDS).revision == 1
+    message = dropped.get_nowait()
+    assert (message.sender, message.decree) == ("p1", "")
+
+
 def test_a_subclass_for_release_6_keeps_its_constructor_attributes_and_stop(network):
     class Counting(Proposer):
         def __init__(self, node, network):
