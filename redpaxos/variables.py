@@ -47,7 +47,7 @@ def warn_of_unknown_variables() -> None:
 def command_line_warnings(command_options: Collection[str]) -> list[str]:
     """Return a warning for each unknown variable, and mark those variables as reported.
 
-    `command_options` are the variables for the options of single commands, without the prefix.
+    `command_options` names the variables that set options of individual commands. The names omit the prefix.
     """
     unknown = [variable for variable in _unknown_variables() if variable.removeprefix(_PREFIX) not in command_options]
     _reported.update(unknown)

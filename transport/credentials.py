@@ -3,10 +3,11 @@
 That file, command or provider is the *source*.
 
 Each new connection fetches credentials from the source, or joins a fetch in progress. A command may take seconds, but a
-leader that is unreachable for a third of a second is replaced. The source therefore runs on its own thread, and if it
-is slow, the connection tries the cached credentials first.
+leader that is unreachable for a third of a second is replaced. The source therefore runs on its own thread. If the
+source is slow, the connection tries the cached credentials first.
 
-A forked child keeps the cached credentials, but discards a fetch in progress, because it lacks the fetching thread.
+A forked child keeps the cached credentials, but discards a fetch in progress, because the fetching thread does not
+exist in the child.
 
 Messages never include a source's output, a command's arguments or standard error, or a provider's error, because any of
 them may contain a secret.
@@ -128,7 +129,7 @@ class Login:
     def rest(self) -> None:
         """Rate-limit fetches after a failed connection attempt.
 
-        Further attempts follow quickly, and must not each run the credentials command.
+        Retries follow in quick succession, and without a limit every retry would run the credentials command.
         """
         self._rest_until = max(self._rest_until, self._fetch_started_at + _REST_SECONDS)
 

@@ -188,7 +188,7 @@ class _Completed:
             due.append(partial(self._deliver, deliver, channel, bytes(payload)))
 
     def _deliver(self, deliver: Deliver, channel: str, payload: bytes) -> None:
-        """Call a subscriber, unless the transport is closed. Its error is logged, and does not reach the PubSub."""
+        """Call a subscriber, unless the transport is closed. Log the subscriber's errors instead of raising them."""
         with self._delivering:
             try:
                 if not self._is_closed:
@@ -201,9 +201,9 @@ class _Completed:
 def _delivering_afterwards() -> Iterator[deque[Callable[[], None]]]:
     """Yield this thread's queue of deliveries. The queue is drained when the outermost of these blocks exits.
 
-    A PubSub can deliver inside publish(), even on behalf of other PubSubs. If a subscriber ran there and published, its
-    thread would hold the locks of one transport while waiting for those of another. That could deadlock with a thread
-    that takes the locks in the opposite order.
+    A PubSub can deliver inside publish(), even on behalf of other PubSubs. If a subscriber ran inside that call and
+    published, its thread would hold the locks of one transport while waiting for those of another. That could deadlock
+    with a thread that takes the locks in the opposite order.
     """
     due = getattr(_thread, "due", None)
     if due is not None:

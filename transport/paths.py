@@ -2,11 +2,11 @@
 
 Callers pass in the time, so the simulator can run this too.
 
-The channel name `…:TARGET:from:SENDER` shows through which servers a sender's payloads arrive. No other information is
-exchanged, so this also works with a peer that uses a single server.
+The channel name `…:TARGET:from:SENDER` identifies the sender, so a receiver can tell which servers deliver that
+sender's payloads. No other information is exchanged, so this also works with a peer that uses a single server.
 
-- A payload is sent through the first server on which its target was recently heard. If there is no such server, the
-  payload is sent through all servers.
+- A payload is sent through the first server that recently delivered a payload from the target. If there is no such
+  server, the payload is sent through all servers.
 - Every PROBE_SECONDS, one payload of a channel, the probe, is also sent through the other servers. This shows
   receivers which servers work, and which are slow.
 - If a channel stops using a server, the channel's most recent payloads are resent through the other servers.
@@ -182,8 +182,9 @@ class Paths:
     def _probe(self, route: _Route, now: float) -> Servers:
         """Choose a route's servers again, and return the servers for its probe.
 
-        A server on which the peer is silent gets only one probe per AVOID_SECONDS. If it got more, the peer would keep
-        using that server, although the server drops the peer's payloads.
+        A server that has recently delivered nothing from the peer gets only one probe per AVOID_SECONDS. Peers choose
+        the servers from which they receive payloads. More frequent probes would therefore make the peer keep using a
+        server that drops the peer's payloads.
         """
         route.probe_at = now + PROBE_SECONDS
         route.servers, servers = self._choose(route.target, now)

@@ -75,8 +75,8 @@ class Relays:
     def _update(self) -> None:
         """Drop dead relays, and group the servers that relays connect.
 
-        Then recompute `announcing`, the servers that together reach all subscribers. A server is omitted if a healthy
-        relay forwards to it from a server that is included.
+        Then recompute `announcing`, the servers that together reach all subscribers. A server is omitted if an included
+        server forwards messages to it over a healthy relay.
         """
         self._missed = {pair: count for pair, count in self._missed.items() if count < _FORGET_COUNT}
         self._related = {}

@@ -1,4 +1,4 @@
-"""Share one transport among several users, each of which closes its own endpoint."""
+"""Share one transport among several users. Each user gets an endpoint that it can close independently."""
 
 import os
 import threading

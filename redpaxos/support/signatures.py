@@ -1,7 +1,7 @@
 """Inspect a user's function without failing on its annotations.
 
-From Python 3.14 on, annotations are evaluated when they are read. They may use names that are imported only for type
-checking, or defined later. In that case `inspect.signature()` and `__annotations__` raise NameError.
+Starting with Python 3.14, annotations are evaluated when they are read. They may use names that are imported only for
+type checking, or defined later. In that case `inspect.signature()` and `__annotations__` raise NameError.
 """
 
 import inspect

@@ -29,7 +29,7 @@ SIZE_EXAMPLES = "500MB or 2GiB"
 def read_all(stream: BinaryIO) -> bytes:
     """Read the rest of a buffered stream.
 
-    Raises OSError with EFBIG if it exceeds the size limit, before it can exhaust memory.
+    Raises OSError with EFBIG if the stream exceeds the size limit, so that a huge stream cannot exhaust memory.
     """
     content = stream.read(_INPUT_BYTES + 1)
     _check_size(len(content))
@@ -54,7 +54,7 @@ def has_byte_order_mark(content: bytes) -> bool:
 
 
 def to_utf8(content: bytes) -> bytes:
-    """Convert text to UTF-8 from the encoding that its byte order mark indicates. Without one, it must be UTF-8.
+    """Convert text to UTF-8 from the encoding that its byte order mark indicates. Unmarked text must be UTF-8.
 
     The text is converted in chunks, because one emoji makes Python use four bytes for every character of a string.
     Raises ValueError with the cause if the text is invalid, and OSError as read_all() does.
@@ -115,7 +115,7 @@ def parse_size(text: str) -> int | None:
 
 
 def shortened(text: str, count: int = 60) -> str:
-    """Elide the middle of a long text, keeping `count` characters in total.
+    """Elide the middle of a long string, keeping `count` characters in total.
 
     This keeps a message from echoing much of a large input.
     """
@@ -130,7 +130,7 @@ def shortened_utf8(content: bytes | memoryview, count: int = 60) -> str:
 
 
 def printable(text: str, *, keep: str = "") -> str:
-    """Escape terminal control characters, except those in `keep`. Any client may have written the text."""
+    """Escape terminal control characters, except those in `keep`. The text may come from an untrusted client."""
     if text.isprintable():
         return text
     return "".join(each if each.isprintable() or each in keep else f"\\x{ord(each):02x}" for each in text)

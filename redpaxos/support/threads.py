@@ -1,8 +1,8 @@
 """Create all of the library's threads, and ensure that none of them keeps running in a forked child.
 
 Normally only the forking thread exists in the child. But gevent and eventlet turn threads into greenlets, which the
-child inherits: it would run a second copy of a node on the same files, read its parent's sockets, and renew its
-parent's locks. The child therefore suspends them permanently.
+child inherits. The child would then run a second copy of a node on the same files, read its parent's sockets, and renew
+its parent's locks. The child therefore suspends the inherited greenlets permanently.
 """
 
 import os

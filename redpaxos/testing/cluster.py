@@ -202,7 +202,7 @@ class LocalCluster:
         self._nodes[name].start()
 
     def _open_store(self, node: str, name: str) -> MemoryStorage:
-        """Return a node's store of this name, with what the node had stored before it was stopped."""
+        """Open a node's named store. The store keeps the data that the node wrote before it was stopped."""
         former = self._stores.get((node, name))
         self._stores[node, name] = MemoryStorage(self.name, node) if former is None else former.reopened()
         return self._stores[node, name]

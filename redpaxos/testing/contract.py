@@ -27,7 +27,7 @@ class TransportContract:
                 return lambda: MyTransport("localhost")
 
     The tests use the transport as nodes do, through the wrapper that redpaxos adds to its three methods. They use only
-    channel names that a cluster would use. Such names consist of letters, digits and `. _ - : / { }`, and have a `*`
+    channel names that a cluster would use. Those names consist of letters, digits and `. _ - : / { }`, and have a `*`
     only after a final colon.
     """
 
@@ -112,7 +112,7 @@ class TransportContract:
         assert exact.wait_for(1) == [("both:1", b"x")]
 
     def test_a_star_alone_hears_everything_that_users_publish(self, make: MakeTransport) -> None:
-        """The star directly follows the cluster's name, as in a trace's subscription."""
+        """The `*` directly follows the cluster's name, as in the pattern that `redpaxos trace` subscribes to."""
         inbox = Inbox()
         receiver = make()
         sender = make()

@@ -91,7 +91,8 @@ class EventDecoder:
     def _record_unread(self, channel: str, request: AskOriginal) -> None:
         """Record what the channel name reveals about a repeat that cannot be decoded.
 
-        A *repeat* refers to an earlier frame, its *original*. This one's original was sent before the listener started.
+        A *repeat* refers to an earlier frame, its *original*. This repeat's original was sent before the listener
+        started.
         """
         source = Channels.sender(channel)
         target = _target(channel, source)
@@ -208,7 +209,7 @@ def _is_handed_over(target: str) -> bool:
 def _target(channel: str, source: str) -> str:
     """Return the target that a channel names.
 
-    Raises MalformedError unless the channel belongs to this sender, and has valid names.
+    Raises MalformedError if the channel belongs to another sender, or contains an invalid node name.
     """
     target = channel.partition(":from:")[0].rpartition(":")[2]
     receiver = target.partition("/")[0]

@@ -1,7 +1,7 @@
 """Draw messages between actors as a plain text sequence diagram, to be read from top to bottom.
 
 Each actor is a vertical line, and each row is one event, in order. An arrow ends where the message was delivered. The
-arrow of a lost message ends in `x`. A message without an arrow is still in flight. This draws the diagrams in
+arrow of a lost message ends in `x`. A message without an arrow is still in flight. This module draws the diagrams in
 tests/diagrams.md, the transcripts of the scripted schedules, the counterexamples of the exhaustive search, and traces.
 """
 
@@ -182,7 +182,7 @@ class _Diagram:
 
 
 def _write(line: list[str], start: int, text: str) -> None:
-    """Overwrite the characters of a line from `start` on."""
+    """Overwrite the characters of a line, starting at `start`."""
     start = max(start, 0)
     line[start : start + len(text)] = text
 

@@ -215,9 +215,9 @@ class Contact:
         return request(b"SUBSCRIBE", channel)
 
     def _refusal(self) -> str:
-        """Return a rejected subscription's error if subscribe() cannot raise it, and otherwise "".
+        """Return the error of a rejected subscription that subscribe() cannot report, or "" if there is none.
 
-        The caller then reconnects, which retries the subscription.
+        If there is an error, the caller reconnects, and the new connection retries the subscription.
         """
         # Unlike an ACL rejection, a lack of memory or connections may be temporary. Before the first echo it therefore
         # closes the connection, and the dialer retries.

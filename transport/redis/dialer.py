@@ -8,17 +8,17 @@ the change notifies the other transports through the former primary, and they th
 A server may close or ignore a connection whose token has expired. When a check finds newer credentials, the dialer
 therefore connects with them first, and only then closes the old connection.
 
-A failover check and a change of credentials both need an extra connection, which a full server would reject and count.
-The dialer therefore first uses the old connection to check whether the server has capacity. If INFO is forbidden or
-reports no limit, as before Redis 7, the dialer tries anyway: a rejection is harmless, but counts in the server's
-`rejected_connections`. On a full server, new credentials take effect when the old ones expire.
+A failover check and a change of credentials both need an extra connection, which a server at its connection limit would
+reject. The dialer therefore first uses the old connection to check whether the server has capacity. If INFO is
+forbidden or reports no limit, as before Redis 7, the dialer tries anyway: a rejection is harmless, but counts in the
+server's `rejected_connections`. On a full server, new credentials take effect when the old ones expire.
 
 Each check is also a trial connection. If trials keep failing, as with an expired certificate, the transport would be
-unable to reconnect. Its stats() therefore report the reason while the open connections still work.
+unable to reconnect. The transport's stats() therefore reports the reason early, while the open connections still work.
 
 The *polling thread* reads from and writes to the connections (polled.py). The dialer must not touch a link that is in
-use, so it sends by leaving a callback for that thread. The *finder* (finders.py) resolves the address to the current
-server.
+use, so it sends commands by leaving a callback for the polling thread. The *finder* (finders.py) resolves the address
+to the current server.
 """
 
 import logging
@@ -318,7 +318,8 @@ class Dialer:
     def _check_expiry(self, address: Address, contact: Contact) -> None:
         """Report an expiry if the server rejects the credentials of the previously lost connection.
 
-        New credentials alone prove nothing, because some sources return a different token each time.
+        A change of credentials does not prove that the old ones expired, because some sources return a different token
+        each time.
         """
         suspect = self.report.suspect
         self.report.suspect = None
@@ -357,7 +358,7 @@ class Dialer:
             self._wait(self._is_contact_over, SYSTEM_RANDOM.random())
 
     def _has_moved(self, address: Address, contact: Contact) -> bool:
-        """Return whether a new connection would reach a different server than the current one does."""
+        """Return whether a new connection would reach a different server than the current connection does."""
         # A Sentinel is authoritative. Any other address may point to a different server under the same name.
         if self._finder.find().name != address.name:
             return True

@@ -1,7 +1,8 @@
-"""Let an asyncio event loop poll a transport, instead of the transport's own thread.
+"""Poll a transport from an asyncio event loop instead of from the transport's own thread.
 
-A client that is the transport's guest then also runs on the loop, so a call and its response wake no other thread. Code
-on that loop must not block waiting for the client, or call it from a signal handler.
+A client that normally shares the transport's thread, the *guest*, then runs on the loop too. A call and its response
+therefore wake no other thread. Code on that loop must not block waiting for the client, or call it from a signal
+handler.
 """
 
 import asyncio

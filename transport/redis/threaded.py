@@ -68,9 +68,10 @@ class ThreadedTransport(PolledTransport):
 
     @contextmanager
     def lent(self, wake_guest: Callable[[], None]) -> Iterator[None]:
-        """Pause the transport's thread within this block, so that the caller polls and runs the guest; see on_loop.py.
+        """Pause the transport's thread within this block, so that the caller can poll and run the guest.
 
-        The guest calls `wake_guest` to request a run. The transport must stay open until the block exits.
+        See on_loop.py. The guest calls `wake_guest` to request a run. The transport must stay open until the block
+        exits.
         """
         self._refuse_when_closed()
         self._is_lent = True

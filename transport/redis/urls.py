@@ -34,7 +34,7 @@ _OPTION = re.compile(r"(?:unexpected keyword argument|Invalid value for) '(\w+)'
 def find_addresses(servers: object) -> list[Address]:
     """Return the addresses of URLs and clients, or of a list of them.
 
-    Raises TransportUrlError if one could never be used.
+    Raises TransportUrlError if a URL or client is invalid.
     """
     addresses: list[Address] = []
     source = None
@@ -108,7 +108,7 @@ def _ask_provider(name: str, provider: redis.CredentialProvider) -> tuple[str, .
 
 
 def parse_url(url: str) -> Address:
-    """Return the address of one URL. Raises TransportUrlError if it could never be used."""
+    """Return the address of one URL. Raises TransportUrlError if the URL is invalid."""
     problem = _address_problem(url)
     if not problem:
         parts = _split(url)

@@ -1,4 +1,4 @@
-"""Damage rows, pages and keys, and check that the nodes find the damage in time: the invariant "damage".
+"""Damage rows, pages and keys, and check the "damage" invariant: nodes must detect the damage in time.
 
 - A flipped row is reported within `scrub_seconds`, and then repaired if a running node has learned its slot.
 - A node stops only for damage that it cannot repair: a lost write, or a vote in a slot not known to be chosen.
@@ -91,7 +91,10 @@ class LatentDamage:
             self._fail(DAMAGE, f"{name} has got the damaged value {item.value!r} from a snapshot")
 
     def explains(self, name: str, error: BaseException) -> bool:
-        """Return whether injected damage explains a node's fatal error. If so, restart the node or keep it down."""
+        """Return whether injected damage explains a node's fatal error. If so, handle the error.
+
+        A node that found a flipped key is restarted. A node with irreparable damage stays down.
+        """
         node = self._nodes[name]
         if isinstance(error, DamagedStateError) and self._flipped_keys.pop(name, None) is not None:
             self._world.fired[KEY_FOUND] += 1

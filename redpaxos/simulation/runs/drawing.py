@@ -103,7 +103,10 @@ class _DiagramBuilder:
             yield Remark(f"{self._chatter_count} discovery messages are not drawn")
 
     def _extend_arrow(self, arrow: Arrow, envelope: int) -> bool:
-        """Add a target to the arrow of this message. Return False if the target has had another event since."""
+        """Add a target to the arrow of this message. Return True on success.
+
+        Return False if the message has no arrow yet, or if the target has had an event since that arrow was drawn.
+        """
         (target,) = arrow.targets
         place = self._arrow_rows.setdefault((envelope, arrow.label), len(self.rows))
         # If `place` is past the last row, this is the message's first arrow, and there is none to extend.

@@ -200,7 +200,7 @@ class Nemesis:
     def _show_wrong_disk(self, fault: Fault) -> None:
         """Restart each target on empty disks, and later on its own disks again.
 
-        If the faults end first, the node stays on the empty disks, as if it had lost its own.
+        If the fault phase ends first, the node stays on the empty disks, as if it had lost its own.
         """
         for node in self._strike(fault):
             self._has_lost_disk = True
@@ -268,8 +268,8 @@ class Nemesis:
         """Replace a member with a new node, or add a member.
 
         The last target is the new node, and the preceding target, if any, is the departing member. If the fault has an
-        `amount`, that member restarts later, unaware of the change. A replacement waits until all other members are up
-        and admitted.
+        `amount`, the departing member restarts later, unaware of the change. A replacement waits until all other
+        members are up and admitted.
         """
         *leaving, new_node = (self._nodes[name] for name in fault.targets)
         leaving_count = 1 if fault.kind == REPLACED else 0
@@ -299,7 +299,10 @@ class Nemesis:
         self._world.after(fault.seconds, lambda: self.add_member(new_node, lost, self._rng.choice(others).membership))
 
     def _flip_bit(self, fault: Fault) -> None:
-        """Crash each target with a flipped bit, and restart it later. Only disks with real files count the fault."""
+        """Crash each target and flip a bit on one of its disks, then restart it later.
+
+        Skip targets without real files.
+        """
         for node in self._running_targets(fault):
             if node.flip_bit():
                 self._record_fault(fault)

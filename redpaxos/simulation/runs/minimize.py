@@ -1,13 +1,13 @@
 """Reduce a failing run to the few faults, requests and messages that the violation needs.
 
 First, find the same violation in simpler clusters with other seeds. Then remove parts of the plan, as long as the same
-invariant is violated. In the end all messages are lost except the necessary ones. The method is delta debugging: Zeller
-and Hildebrandt, "Simplifying and isolating failure-inducing input" (2002). Each link has its own random stream, so
-removing a part hardly changes the rest of a run.
+invariant is violated. In the final run, the network drops every message that the violation does not need. The method is
+delta debugging: Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input" (2002). Each link has its
+own random stream, so removing a part hardly changes the rest of a run.
 
 A *plain* cluster has one or three nodes with all roles, admitted acceptors and production settings. Its links have a
-low rate of each kind of fault. It has one or two clients with one request each, or those of the failing plan. Most bugs
-also reproduce there with another seed, and need far fewer messages.
+low rate of each kind of fault. It has either the failing plan's clients, or one or two clients with one request each.
+Most bugs also reproduce in a plain cluster with another seed, and need far fewer messages there.
 
 A *pass* tries to remove one kind of element, such as faults or nodes. The passes call fails() for its side effect: if a
 plan still fails, fails() stores the run in `best`.
@@ -94,7 +94,7 @@ class Minimizer:
     # ---- candidates --------------------------------------------------------------------------------------------------
 
     def _failing(self, plan: Plan, tries: int) -> Iterator[Result]:
-        """Yield runs of a plan that fail, each with another seed."""
+        """Run a plan with different seeds, and yield the runs that fail."""
         results = (self._try(replace(plan, seed=plan.seed + number)) for number in range(tries))
         return islice((result for result in results if result is not None), _FAILURE_COUNT)
 
@@ -244,7 +244,7 @@ def _clients(asked: Iterable[tuple[str, Request]]) -> tuple[ClientPlan, ...]:
 def plain_plans(plan: Plan) -> Iterator[Plan]:
     """Yield plain clusters, the simplest first: without crashes, then with crashes.
 
-    The last ones have the clients of this plan.
+    In each of the two groups, the last plans use the clients of `plan`.
     """
     asking = (*_simple_clients("decide", key="d"), *_simple_clients("propose", key=""), *_readers(plan), plan.clients)
     for faults, clients, names in product(((), _CRASHES), asking, (_NAMES[:1], _NAMES)):
@@ -298,7 +298,7 @@ CHANGES: tuple[Change, ...] = (
 
 
 def with_nodes(plan: Plan, nodes: Collection[NodePlan]) -> Plan | None:
-    """Return the plan with only these nodes.
+    """Return a copy of the plan that has only these nodes.
 
     Return None if they cannot form a cluster, or their core cannot make progress.
     """

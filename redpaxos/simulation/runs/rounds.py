@@ -1,9 +1,9 @@
 """Run a cluster in lossy synchronous rounds, to reach faults that random delays rarely cause.
 
 The messages that a node sends in one round arrive in the next, at a random subset of the nodes, in any order. Each
-actor processes a round's messages in one cycle. Nodes crash and restart between rounds. So losses are correlated, as
-with a bad link or node, and many nodes act at the same time on different information. See Charron-Bost and Schiper,
-"The Heard-Of model: computing in distributed systems with benign faults" (2009).
+actor processes a round's messages in one event loop iteration. Nodes crash and restart between rounds. Losses are
+therefore correlated, as with a bad link or node, and many nodes act at the same time on different information. See
+Charron-Bost and Schiper, "The Heard-Of model: computing in distributed systems with benign faults" (2009).
 """
 
 from collections.abc import Iterable

@@ -310,8 +310,8 @@ class Simulation:
     def _result(self, recovery_seconds: float) -> Result:
         """Collect the result of the run.
 
-        A violation is excused if a stale store has taken part in a quorum without a witness, because the guarantees do
-        not cover that case.
+        A violation is ignored if a stale store took part in a quorum in which no node could tell that the store was
+        stale. The guarantees do not cover that case.
         """
         told = self._requests()
         is_excused = self.invariants.is_excused and not self.plan.has_witnesses
@@ -349,5 +349,5 @@ def run(
 
 
 def plan_of(seed: int, scheduler: str = WALK) -> Plan:
-    """Return the plan of this seed for a scheduler."""
+    """Draw the plan for this seed and scheduler."""
     return draw_rounds(seed) if scheduler == ROUNDS else draw(seed)

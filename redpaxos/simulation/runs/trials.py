@@ -1,8 +1,8 @@
 """Test your own state machine: replicate it in simulated clusters under all faults, and check everything.
 
 paxos/machines/port.py has the requirements. The simulation finds replicas with different results, snapshots that
-restore the wrong state, and answers that no order of the commands explains. A replicated class is reloaded from its
-stored form after each call, which finds changes that a restart would lose.
+restore the wrong state, and responses that are not linearizable. A replicated class is reloaded from its stored form
+after each call. This reveals changes that a restart would lose.
 
 The error contains the seed and a diagram of the smallest failing run.
 """
@@ -113,7 +113,7 @@ class Simulate:
 
     @staticmethod
     def plan(seed: int, calls: Iterable[bytes], questions: Iterable[bytes] = (), *, scheduler: str = WALK) -> Plan:
-        """Return the plan of this seed, with all nodes at the current release and with clients of the state machine."""
+        """Draw the plan for this seed. All nodes run the current release, and the clients call the state machine."""
         work = MachineWork(MACHINE, tuple(calls), tuple(questions))
         if not work.calls:
             raise ValueError("calls is empty: pass at least one command")
@@ -135,7 +135,7 @@ class Simulate:
         )
 
     def _failure_report(self, failing: Result, machines: Machines) -> str:
-        """Return the violation, a sequence diagram of the smallest failing run, and the path of its page."""
+        """Return the violation, a sequence diagram of the smallest failing run, and the path of its HTML page."""
         small = Minimizer(failing, run_count=self.shrink_count, machines=machines).minimize()
         report = f"seed {failing.plan.seed}: {failing.violation}\n\n{picture(small)}"
         if self._directory is None:

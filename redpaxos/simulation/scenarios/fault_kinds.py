@@ -1,4 +1,4 @@
-"""Define the faults and consequences that a run counts, and the links that each partition cuts.
+"""Define the kinds of fault, the effects that a run's statistics count, and the links that each partition cuts.
 
 The partial partitions are from Ng, Haridi and Carbone, "Omni-Paxos: Breaking the Barriers of Partial Connectivity"
 (2023), section 2. In these, no node reaches all others, or the only node that does has an outdated log. At least one

@@ -1,7 +1,7 @@
 """Lower internal limits in some runs, so that small runs reach code that otherwise needs large clusters.
 
-The size of a page of votes, a learner's horizon or the number of groups in memory must not change any result. Runs with
-low limits use the code that a production cluster reaches after a million slots.
+The size of a page of votes, a learner's horizon or the number of groups in memory must not affect any result. Runs with
+low limits exercise code that a production cluster reaches only after a million slots.
 """
 
 import contextlib

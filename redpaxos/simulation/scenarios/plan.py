@@ -124,7 +124,10 @@ class Request(Struct, frozen=True):
 
 
 class ClientPlan(Struct, frozen=True):
-    """One client and its requests. `lane_count` concurrent callers share the requests, and each sends one at a time."""
+    """One client and its requests.
+
+    `lane_count` concurrent callers share the requests, and each caller sends one at a time.
+    """
 
     name: str
     requests: tuple[Request, ...] = ()

@@ -80,7 +80,7 @@ _ADDITIONS = (
 
 
 def draw(seed: int) -> Plan:
-    """Return the plan of this seed. One plan in five has a sequential caller."""
+    """Draw the plan for this seed. One plan in five has a sequential caller."""
     rng = Random(f"one caller {seed}")
     drawn = rng.random()
     # Each threshold is the upper bound of one share of the seeds. The first two shares get no additions.
@@ -194,7 +194,7 @@ def _draw_for(rng: Random, seed: int, nodes: tuple[NodePlan, ...], members: tupl
 def _draw_nodes(rng: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...]]:
     """Draw nodes that have all roles, nodes that have one role each, or a random mixture.
 
-    Return them and the members.
+    Return the nodes and the names of the members.
     """
     layout = rng.choice(("together", "together", "spread", "mixed"))
     roles: dict[str, tuple[str, ...]] = {}

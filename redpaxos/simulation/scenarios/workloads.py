@@ -2,8 +2,8 @@
 
 Clients propose entries and decrees, use the key-value store, and send garbage. Most values written to the store are
 distinct and unordered. Proposals are first drawn with small numbers, which repeat. with_fresh_values() then gives each
-proposal a distinct random value, which reveals code that keeps the first, latest or greatest value instead of the
-chosen one. Requests with the same id and value count as one proposal, and get the same new value.
+proposal a distinct random value. This exposes code that keeps the first, latest or greatest value instead of the chosen
+one. Requests with the same id and value count as one proposal, and get the same new value.
 
 The verbs with `door` publish on the JSON channel, and `garbage` publishes a malformed payload.
 """
@@ -81,7 +81,7 @@ def _draw_log_clients(rng: Random, chaos_seconds: float, proposers: list[str]) -
 
 
 def _draw_request(rng: Random, verb: str, request_id: str, at: float, decree: str) -> Request:
-    """Draw a request of this verb for the log or the decree. Its value is a JSON number or text."""
+    """Draw a request with this verb for the log or the decree. Its value is a JSON number or string."""
     value = b"%d" % rng.randint(0, 99) if rng.random() < 0.8 else b'"%b"' % (b"x" * rng.choice((0, 5, 30, 200)))
     timeout = rng.choice((0.3, 1.0, 3.0))
     match verb:
@@ -108,7 +108,7 @@ def _draw_request(rng: Random, verb: str, request_id: str, at: float, decree: st
 
 
 def _draw_garbage(rng: Random) -> tuple[str, str, bytes]:
-    """Draw a channel, an empty id, and a payload that is malformed, of another cluster, or from a forged sender."""
+    """Draw a channel, an empty id, and a payload that is malformed, forged, or from another cluster."""
     messages = (GroupMessage(LOG, FindLeader()),)
     channel = rng.choice(
         (CHANNELS.outgoing(ACCEPTORS, "evil"), CHANNELS.outgoing(PROPOSERS, "evil"), CHANNELS.json_channel("propose"))
@@ -285,7 +285,7 @@ def _proposal_key(request: Request, place: str) -> tuple[str, ...]:
 
 
 def _with_value(request: Request, number: int | None) -> Request:
-    """Return the request with this number as its value, padded to the old length if the value was a text."""
+    """Return a copy of the request with this number as its value. A string value is padded to its old length."""
     if number is None:
         return request
     digits = b"%d" % number

@@ -1,4 +1,4 @@
-"""Run the production cycles of a simulated node, and deliver frames to them as a real node does.
+"""Run the production event loops of a simulated node's actors, and deliver frames to them as a real node does.
 
 Inline calls (actors/fast_path/) happen in the middle of the caller's step, so a power cut there crashes both actors.
 """
@@ -65,7 +65,7 @@ class SimulatedActor:
 
 
 class Entrances:
-    """Passes frames between the actors of one machine, and counts how often they take each fast path."""
+    """Passes frames between the actors on one host, and counts how often frames take each fast path."""
 
     def __init__(self, cluster: SimulatedCluster, machine: str) -> None:
         self._cluster = cluster
@@ -83,7 +83,7 @@ class Entrances:
             sender.vote_inline = partial(self._vote_inline, endpoint, receiver)
 
     def open(self, simulated_actor: SimulatedActor) -> None:
-        """Open the fast paths of an actor that has started, and count how often frames take each."""
+        """Enable the fast paths of an actor that has started, and count how often frames take each path."""
         actor = simulated_actor.actor
         # These two methods return whether they took the frame, so `bool` counts the successes.
         if actor.entrance.fast_path is not None:
@@ -193,7 +193,7 @@ class ActorRunner:
         self.attach(simulated_actor, self._node.incarnation)
 
     def attach(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
-        """Attach the actor's mailbox, so that a cycle runs whenever one is due, even if one is due already."""
+        """Attach the actor's mailbox, so that its event loop runs whenever work is due, including overdue work."""
         simulated_actor.wiring.mailbox.attach(partial(self._wake, simulated_actor, incarnation))
 
     def drop_actors(self) -> None:
@@ -231,7 +231,10 @@ class ActorRunner:
             self._run(simulated_actor, partial(simulated_actor.actor.entrance.offer, channel, payload))
 
     def _wake(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
-        """Run a cycle for a mailbox that has received a message. Defer it if the node is slow or its disk is busy."""
+        """Run an event loop iteration for a new message.
+
+        Defer the iteration if the node is slow or its disk is busy.
+        """
         process = partial(self._process, simulated_actor, incarnation)
         now = self._world.now
         round_seconds = self._cluster.round_seconds
@@ -249,7 +252,7 @@ class ActorRunner:
             process()
 
     def _process(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
-        """Run one cycle of an actor, or defer it while the node is paused."""
+        """Run one iteration of an actor's event loop, or defer the iteration while the node is paused."""
         # The node may have stopped or crashed since this cycle was scheduled, and then the actor is gone.
         if incarnation != self._node.incarnation:
             return
@@ -259,7 +262,7 @@ class ActorRunner:
         self._run(simulated_actor, simulated_actor.actor.run)
 
     def _run(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
-        """Run a cycle or a fast path of the actor, with the inline calls that it makes."""
+        """Run an event loop iteration or a fast path of the actor, including any inline calls to the other actor."""
         self.is_running = True
         try:
             self._run_supervised(simulated_actor, step)
@@ -272,7 +275,7 @@ class ActorRunner:
     def _run_supervised(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
         """Run a step of an actor, and fail the actor if the step raises.
 
-        Otherwise, notify the checkers if the actor's replica has executed slots.
+        After a successful step, notify the checkers if the actor's replica has executed slots.
         """
         try:
             step()

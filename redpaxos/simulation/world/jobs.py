@@ -1,7 +1,8 @@
 """Run the jobs of replicated classes on virtual time, in place of the threads of actors/class_threads.py.
 
-A job runs immediately, and the actor learns its outcome later. So leaders change, and slots are executed, while a job
-is in flight. A runner shares nothing with the actor, so the moment at which its methods run makes no difference.
+A job runs immediately, and the actor learns its outcome later. The leader can therefore change, and slots can be
+executed, while a job is in flight. A runner shares nothing with the actor, so the moment at which its methods run makes
+no difference.
 """
 
 from collections.abc import Callable
@@ -54,7 +55,7 @@ class VirtualJobs(ClassThreads):
         return done
 
     def _run_with_reloads(self, work: Callable[[RunnerJob], JobDone], runner: Runner, job: RunnerJob) -> JobDone:
-        """Run the reads, and then each call on an object that was just loaded, as after a restart."""
+        """Run the job's reads, and then its calls. Reload the object before each call, as a restart would."""
         done = self._run_checked(work, runner, replace(job, calls=[]))
         runner.unload()
         outcomes: list[bytes] = []

@@ -1,6 +1,6 @@
 """Save and restore the memory of a running node, like a virtual machine snapshot.
 
-The objects keep their identity and get their former content back, because closures and subscriptions refer to them.
+The objects are restored in place, because closures and subscriptions refer to them.
 """
 
 import gc

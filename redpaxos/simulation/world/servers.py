@@ -1,4 +1,4 @@
-"""Simulate several Redis servers, among which each endpoint chooses with the production code of transport/paths.py.
+"""Simulate several Redis servers. Each endpoint chooses among them with the production code in transport/paths.py.
 
 An endpoint's `paths` object tracks which servers are up, and which payloads to send again.
 """
@@ -65,7 +65,8 @@ class Connections:
     def review_later(self, publish: Callable[[int, str, bytes], None]) -> None:
         """Republish payloads whose server may have failed, as a transport's thread does.
 
-        One review is scheduled at a time, for as long as `paths` needs any.
+        One check is scheduled at a time. The checks repeat for as long as `paths` has payloads that it may have to
+        resend.
         """
 
         def review() -> None:

@@ -93,7 +93,7 @@ class SynchronousExecutor:
         """Accept and ignore the arguments of a real executor."""
 
     def submit(self, work: Callable[..., Any], *arguments: Any) -> "Future[Any]":
-        """Call the function; its future has the result, or the OSError that it raised."""
+        """Call the function, and return a future that holds the result or the raised OSError."""
         done: Future[Any] = Future()
         try:
             done.set_result(work(*arguments))

@@ -62,14 +62,14 @@ def render(what: object) -> str:
 
 
 def kind_of(what: object) -> str:
-    """Return the kinds of message in an envelope, joined with `+`. For a text `CHANNEL: …`, return the channel."""
+    """Return the kinds of message in an envelope, joined with `+`. For a string `CHANNEL: …`, return CHANNEL."""
     if isinstance(what, Envelope):
         return "+".join({type(group_message.message).__name__: None for group_message in what.messages})
     return str(what).partition(":")[0]
 
 
 def is_chatter(kind: str) -> bool:
-    """Return whether an envelope of this kind has only `CHATTER`."""
+    """Return whether every message kind in this result of kind_of() is listed in `CHATTER`."""
     return CHATTER.issuperset(kind.split("+"))
 
 

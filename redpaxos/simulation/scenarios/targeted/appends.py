@@ -66,14 +66,17 @@ def _draw_shared_id(rng: Random) -> str:
 
 
 def _with_values(rng: Random, request: Request, values: Iterator[bytes]) -> Request:
-    """Return the request with a new value, or a list of them. The longest list exceeds the lowest `value_bytes`."""
+    """Return a copy of the request with a new value or a list of new values.
+
+    The longest list exceeds the lowest `value_bytes` limit.
+    """
     if rng.random() < 0.5:
         return replace(request, value=next(values), values=())
     return replace(request, value=b"", values=tuple(next(values) for _ in range(rng.choice((1, 2, 2, 3, 5)))))
 
 
 def _with_conditions(rng: Random, request: Request) -> Request:
-    """Return the request with new conditions. The expected revision is often correct, and otherwise too low or high."""
+    """Return a copy of the request with new conditions. The expected revision may be correct, too low or too high."""
     return replace(
         request,
         revision_offset=rng.choice((0, 0, 0, -1, 1, 2)) if rng.random() < 0.5 else None,

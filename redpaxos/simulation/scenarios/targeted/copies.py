@@ -5,8 +5,8 @@ These faults wait until the cluster has finalized the latest release, because ea
 Any plan can get such faults on nodes outside the core. They rarely cause harm there, so two special plans exist:
 
 - A bare majority decides. Then one voter is reverted, and the other voters crash. None of the remaining nodes knows the
-  decision, but at least one has received messages from the voter since its copy was taken. Only that witness prevents a
-  second decision.
+  decision, but at least one has received messages from the voter since its copy was taken. Only that node, the
+  *witness*, can detect the revert and prevent a second decision.
 - A clone starts alongside its original on reliable links, and the original must keep running. A node that tries to
   bootstrap a second cluster under the same name must wait.
 
@@ -97,8 +97,8 @@ def copying(plan: Plan, rng: Random) -> Plan:
 def emptying(plan: Plan, rng: Random) -> Plan:
     """Add a fault that wipes all disks, so that the nodes bootstrap a second cluster.
 
-    Each client contacts both clusters, and must have no effect on the second. Return the plan unchanged if it has too
-    few members, or already loses disks or changes members.
+    Each client contacts both clusters, and must have no effect on the second cluster. Return the plan unchanged if it
+    has too few members, or already loses disks or changes members.
 
     Requests on the JSON channel ("door") are removed, because they carry no cluster id.
     """

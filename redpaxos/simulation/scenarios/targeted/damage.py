@@ -61,7 +61,7 @@ def can_be_damaged(plan: Plan) -> bool:
 
 
 def damaging(plan: Plan, rng: Random) -> Plan:
-    """Return the plan with damage, and with checks that are frequent enough to find it within a run."""
+    """Return a copy of the plan with damage, and with scrubs and audits frequent enough to find it during the run."""
     names = tuple(node.name for node in plan.nodes)
     victim = rng.choice(names)
     chaos_seconds = plan.chaos_seconds + 1.0

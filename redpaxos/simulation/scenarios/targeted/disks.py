@@ -1,8 +1,8 @@
 """Plans with disk failures, in orders that random faults rarely produce.
 
 In one plan, a proposer forgets its proposals while they are in flight. Its log store is replaced by a stale copy that
-the guard does not detect, so the proposer can reuse a ballot. An acceptor might receive the first proposal only after
-the second was made, and vote for the first. That vote must not count for the second proposal.
+the store's guard file does not detect, so the proposer can reuse a ballot. An acceptor might receive the first proposal
+only after the second was made, and vote for the first. That vote must not count for the second proposal.
 
 In another plan, a voter loses its disk while no other running node knows its vote. Some nodes are partitioned while the
 others decide. One voter restarts on an empty disk, and the other voters crash. Only then does the partition heal. If
@@ -27,7 +27,10 @@ RUN_SHARE = 0.02
 
 
 def roll_back_proposer(plan: Plan, rng: Random) -> Plan:
-    """Return a plan that gives a proposer a stale log. The proposer is in a duel, or owns the first ballots."""
+    """Return a plan that gives a proposer a stale log.
+
+    That proposer either competes with other proposers, or owns the first ballot of every decree.
+    """
     return roll_back_in_duel(plan, rng) if rng.random() < 0.5 else roll_back_first_ballot_owner(plan, rng)
 
 

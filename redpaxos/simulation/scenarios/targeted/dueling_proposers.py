@@ -71,8 +71,8 @@ def duel_for_the_log(plan: Plan, rng: Random) -> Plan:
 def duel_for_the_store(plan: Plan, rng: Random) -> Plan:
     """Return a plan in which nodes compete for leadership while clients write keys and read from all nodes.
 
-    In half of these plans the leader is isolated repeatedly. Its clock may be slow, so that it does not notice that it
-    was replaced.
+    In half of these plans the leader is isolated repeatedly. The leader's clock may be slow, so that the leader does
+    not notice that it was replaced.
     """
     nodes, members, _ = _draw_nodes(rng)
     settings = with_short_timeouts(plan.settings, rng)
@@ -126,7 +126,7 @@ def read_at_former_leader(plan: Plan, rng: Random) -> Plan:
 def leave_successor_behind(plan: Plan, rng: Random) -> Plan:
     """Return a plan in which a leader with a fast clock restarts repeatedly, and then stays down.
 
-    Its only successor was partitioned, and is many rounds behind.
+    The only other proposer was partitioned meanwhile, so its ballot is many rounds behind.
     """
     acceptors = ("a1", "a2", "a3")
     seconds = 4.0
@@ -163,7 +163,7 @@ def with_short_timeouts(settings: Settings, rng: Random) -> Settings:
 def _draw_nodes(rng: Random) -> tuple[tuple[NodePlan, ...], tuple[str, ...], list[str]]:
     """Draw three or five nodes with all roles, or three acceptors and three proposers.
 
-    Return them, the members and the proposers.
+    Return the nodes, the members and the proposers.
     """
     if rng.random() < 0.3:
         acceptors = ["a1", "a2", "a3"]

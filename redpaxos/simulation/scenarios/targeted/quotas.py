@@ -14,7 +14,9 @@ _LIMITS_BYTES = (0, 1, 280, 550, 1100)
 
 
 def with_quotas(plan: Plan) -> Plan:
-    """Return the plan, possibly with quotas. Only plans that call just the key-value store get them.
+    """Return the plan, possibly with quotas.
+
+    A plan gets quotas only if the key-value store is the only state machine that its clients call.
 
     A separate random stream leaves all other draws unchanged.
     """

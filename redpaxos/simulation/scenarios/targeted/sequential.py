@@ -1,7 +1,8 @@
 """Plans with a single caller, which waits for each response before it sends the next operation.
 
-Only under this workload do frames take the fast paths, and proposals go to a thrifty quorum. A fast path needs a
-sender's frames in order, so most of these plans have reliable links between their faults.
+Frames take the fast paths only under this workload. It is also the only workload in which proposals go to a *thrifty
+quorum*: a majority of the acceptors instead of all of them. A fast path needs a sender's frames in order, so in most of
+these plans the links are reliable except during faults.
 
 One plan reverts or clones a member during this workload: the leader, a member of the thrifty quorum, or a member
 outside it, which seldom votes.
