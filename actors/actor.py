@@ -1,4 +1,4 @@
-"""Run a cycle as a Pykka actor: start, serve, stop, fail.
+"""Run an event loop as a Pykka actor: start, serve, stop, fail.
 
 Pykka provides the thread and calls the four hooks. Its inbox carries the commands to serve and to stop, and queries
 from `node.actors`. Protocol messages go through the mailbox, because the thread must also wait for sockets and timers.
@@ -25,7 +25,7 @@ _log = logging.getLogger("redpaxos")
 
 
 class RoleActor(pykka.ThreadingActor):
-    """Runs the cycle of an acceptor, proposer or learner until it fails or its mailbox is stopped."""
+    """Runs the event loop of an acceptor, proposer or learner until an error occurs or the mailbox is stopped."""
 
     use_daemon_thread = True
 
@@ -62,7 +62,7 @@ class RoleActor(pykka.ThreadingActor):
         return self._public_ref
 
     def on_start(self) -> None:
-        """Start the roles. If that fails, Pykka calls no other hook, so the cycle itself notifies the node."""
+        """Start the roles. If that fails, Pykka calls no other hook, so the event loop itself notifies the node."""
         self._run(self._cycle.start)
 
     def on_receive(self, message: Any) -> Any:
@@ -124,7 +124,10 @@ class NodeActorRef(pykka.ActorRef[Any]):
         _log.warning("%s belongs to a node, and answers only ask()", self, extra={"event": "unexpected_message"})
 
     def ask(self, message: Any, *, block: bool = True, timeout: float | None = None) -> Any:
-        """Request the "report", which the actor builds between two cycles. Any other message fails with TypeError."""
+        """Request the "report". Any other message fails with TypeError.
+
+        The actor builds the report between two event loop iterations.
+        """
         answer: pykka.Future[Any]
         if _is_read(message):
             answer = super().ask(message, block=False)
@@ -144,7 +147,7 @@ class NodeActorRef(pykka.ActorRef[Any]):
 
 
 def _interrupt(interruptions: deque[None], mailbox: Mailbox) -> None:
-    """Make the actor return to Pykka's loop once.
+    """Make the actor pause serving, so that Pykka can deliver the next message in its inbox.
 
     This function holds no reference to the actor, so that the actor's state can be freed.
     """

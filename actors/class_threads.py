@@ -19,7 +19,7 @@ class ClassThreads:
     """The threads for one actor's replicated classes. A thread starts when its class gets its first job."""
 
     def __init__(self, node: str, mailbox: Mailbox, start_thread: StartThread | None) -> None:
-        """Without `start_thread`, jobs run on the caller's thread."""
+        """If `start_thread` is not given, jobs run on the caller's thread."""
         self._node = node
         self._mailbox = mailbox
         self._start_thread = start_thread

@@ -1,14 +1,14 @@
-"""Run the roles of one actor: receive messages, dispatch them, write to disk, then send.
+"""An actor's event loop: receive messages, dispatch them to the roles, write to disk, then send.
 
-A cycle makes ONE durable write before it sends, so every promise and vote is on disk before another node sees it. The
-busier the actor is, the more messages one sync covers.
+A *cycle* is one iteration of the loop. It makes ONE durable write before it sends, so every promise and vote is on disk
+before another node sees it. The busier the actor is, the more messages one sync covers.
 
 Two things happen after sending:
 - Snapshots and lazy records (paxos.storage.records.LAZY) are saved. A *lazy* record only duplicates what a quorum has
   on disk. In the steady state (paxos/role_group.py), lazy records from many cycles are written in one batch.
 - Work that the roles have deferred is executed. Each unit of work is written and sent separately.
 
-This class has no thread. actor.py and the simulator call start(), run(), and then stop() or fail().
+The event loop has no thread of its own. actor.py and the simulator call start(), run(), and then stop() or fail().
 """
 
 import contextlib
@@ -68,7 +68,7 @@ _ActorMessage = AskReport | StoreMismatch | ForgetDecrees | RepairMessage
 
 
 class Cycle:
-    """Runs the roles of one kind of actor, with one role group per group."""
+    """The base class of all event loops. It runs a separate set of roles for the log and for each decree."""
 
     kind = "role"
     # The name of the actor's store. The two actors of a node use different stores.
@@ -158,7 +158,7 @@ class Cycle:
             raise
 
     def run(self) -> None:
-        """Run one cycle. The mailbox wakes the actor again if more items are queued."""
+        """Run one event loop iteration. The mailbox wakes the actor again if more items are queued."""
         self._handle(self._begin_cycle())
         self._end_cycle()
 
@@ -264,13 +264,16 @@ class Cycle:
         self._post(LOG, Send(self._node, AskReport()))
 
     def _begin_cycle(self) -> list[Item]:
-        """Return this cycle's items, then read the clock, so that the roles' time is not before any item's arrival."""
+        """Take this iteration's items from the mailbox, update the roles' clock, and return the items.
+
+        The clock is read last, so that the roles never see a time earlier than an item's arrival.
+        """
         items = self._wiring.mailbox.take(_CYCLE_MESSAGE_COUNT)
         self._wiring.context.time.milliseconds = self._wiring.clock()
         return items
 
     def _handle(self, items: Iterable[Item]) -> None:
-        """Handle this cycle's items from the mailbox."""
+        """Handle this iteration's items from the mailbox."""
         for item in items:
             match item:
                 case (channel, payload):
@@ -392,7 +395,7 @@ class Cycle:
                 assert_never(message)
 
     def _forget(self, client: str, message: ForgetDecrees) -> None:
-        """Make the roles of each named decree forget it, and send the client a confirmation.
+        """Tell the roles to forget the decrees named in the request, and send the client a confirmation.
 
         Before TRIM_RELEASE the request is ignored, because a node of an older release could not read the resulting
         records and responses.
@@ -430,7 +433,7 @@ class Cycle:
     # ---- effects -----------------------------------------------------------------------------------------------------
 
     def _collect(self, group: str, effects: Effects) -> None:
-        """Start and cancel timers immediately, and buffer all other effects until the end of the cycle."""
+        """Start and cancel timers immediately, and buffer all other effects until the end of the iteration."""
         outbox = self._outbox
         outbox.records += effects.persist
         if effects.announce or effects.save:
@@ -450,11 +453,11 @@ class Cycle:
             self._decrees.count_bytes(group, effects.persist)
 
     def _post(self, group: str, send: Send) -> None:
-        """Queue a message to be sent at the end of the cycle."""
+        """Queue a message to be sent at the end of this event loop iteration."""
         self._outbox.sends.append((group, send))
 
     def _end_cycle(self) -> None:
-        """Flush the roles, write, and send. Then repeat these steps for each unit of deferred work."""
+        """Flush the roles, write their records and send their messages. Repeat for each unit of deferred work."""
         touched = self._touched
         while True:
             for group, role_group in touched.items():

@@ -3,7 +3,7 @@
 A frame must pass three checks, in this order:
 
 1. `Peers` checks the sender's name, store and membership.
-2. The rollback detector checks that the sender's store is not stale. It can hold the frame until it has proof.
+2. The rollback detector checks that the sender's store is not stale. The frame may be held until that is proven.
 3. The duplicate filter checks that the frame's sequence number is new.
 
 A repeat (a short frame that refers to an earlier one) is first expanded to its original, and then checked as usual.
@@ -106,8 +106,8 @@ class FrameChecks:
     def _prove_id(self, envelope: Envelope) -> None:
         """Reply if the node's other actor requests a proof of the cluster id (membership/id_proof.py).
 
-        The other actor does so when it lacks the id. Any frame from this actor is a valid proof, so the reply is the
-        short loopback message instead of a report.
+        The other actor requests a proof when it does not know the id. Any frame from this actor is a valid proof, so
+        the reply is the short loopback message instead of a report.
         """
         is_asked = GroupMessage(LOG, AskReport()) in envelope.messages
         if is_asked and self._context.cluster_id.known:

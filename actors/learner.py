@@ -1,4 +1,4 @@
-"""The cycle of a learner: it learns and executes the log, and answers queries about it."""
+"""A learner's event loop. A learner learns and executes the log, and answers queries about the log."""
 
 import contextlib
 from collections.abc import Iterable
@@ -66,9 +66,10 @@ class LearnerCycle(Cycle):
             super().stop()  # Even after an exception, the node waits for this actor to stop.
 
     def take_former_replica(self, group: str) -> Replica | None:
-        """Return the log replica that the previous incarnation left in memory. Later calls, and decrees, get None.
+        """Return the log replica that the previous incarnation left in memory, or None.
 
-        The new roles take over the replica's state, which avoids restoring that state from disk.
+        Only the first call for the log returns the replica. The new roles take over its state, which avoids restoring
+        that state from disk.
         """
         if group != LOG:
             return None

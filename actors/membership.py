@@ -1,6 +1,6 @@
 """Record the members in a node's stores before it starts, and reject stores that do not match them.
 
-The rules are in paxos/membership/eligibility.py, whose functions return an error text if one is violated.
+The rules are in paxos/membership/eligibility.py, whose functions return an error message if a rule is violated.
 """
 
 from collections.abc import Iterable, Mapping
@@ -21,7 +21,7 @@ class NotAMemberError(StoreMismatchError):
 
 
 class ReplacedMemberError(NotAMemberError):
-    """This node's acceptor store has voted, but its name has since rejoined with another disk."""
+    """This node's acceptor store has voted, but a node with the same name has since rejoined with another disk."""
 
 
 class BannedStoreError(StoreMismatchError):

@@ -95,7 +95,7 @@ class NodeEvents:
                     self._will_restart = True
 
     def restart_after_cycle(self) -> None:
-        """Restart the node after this cycle's records are written."""
+        """Restart the node after the records of this event loop iteration are written."""
         self.has_news = True
         self._will_restart = True
 

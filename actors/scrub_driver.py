@@ -18,7 +18,7 @@ SCRUB_TIMERS = (SCRUB, REPAIR)
 
 
 class ScrubDriver:
-    """Connects the scrubber and the repair to the actor's cycle, its log lines and its report."""
+    """Connects the scrubber and the repair to the actor's event loop, its log lines and its report."""
 
     def __init__(
         self, wiring: Wiring, store: str, collect: Callable[[str, Effects], None], repaired: Callable[[], None]

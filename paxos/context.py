@@ -29,11 +29,12 @@ A cluster without a leader still sends election messages.
 
 
 class CycleTime:
-    """The start time of the current cycle, on the node's monotonic clock.
+    """The start time of the current event loop iteration, on the node's monotonic clock.
 
     The actor sets it, and the roles read it.
 
-    Every message of the cycle had arrived by then, so a lease that is measured from this time does not expire early.
+    Every message in the iteration had arrived by then, so a lease that is measured from this time does not expire
+    early.
     """
 
     __slots__ = ("burst_until", "milliseconds")

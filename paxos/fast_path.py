@@ -2,8 +2,8 @@
 
 It proposes the operation, counts its votes and passes it to the replica, bypassing the role group. The roles are
 unaware of that proposal in the meantime. Before they receive any message, leave() hands them the proposal and its
-votes, and they continue as if they had handled it themselves. So the fast path never has to deal with retries,
-suspicions, reads or elections.
+votes, and they continue as if they had handled it themselves. So the fast path never has to deal with retries, possibly
+stale acceptors, reads or elections.
 
 A slot that is chosen on the fast path leaves the roles in the state that they would have reached themselves.
 tests/properties/test_fast_path.py checks this.
@@ -35,7 +35,7 @@ Request = Call | Submit | SubmitAppend | JsonCommands
 
 
 class LeaderFastPath:
-    """The fast path for the log's role group. The actor uses it only between cycles."""
+    """The fast path for the log's role group. The actor uses it only between event loop iterations."""
 
     def __init__(self, context: NodeContext, roles: RoleGroup) -> None:
         self._node = context.node

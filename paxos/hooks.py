@@ -11,21 +11,21 @@ from redpaxos.paxos.effects import Effects
 
 
 class Flushing:
-    """A role that defers effects until the end of a cycle."""
+    """A role that defers effects until the end of an event loop iteration."""
 
     @abstractmethod
     def flush(self) -> Effects:
-        """Return the deferred effects. They are written together with all other effects of the cycle."""
+        """Return the deferred effects. They are written together with all other effects of the iteration."""
 
 
 class Working:
-    """A role that defers long work until the cycle's messages are sent. A group has at most one."""
+    """A role that defers long work until the pending messages are sent. A group has at most one such role."""
 
     backlog: Sized
 
     @abstractmethod
     def work(self) -> Effects:
-        """Do part of the work. Called after each cycle's messages are sent, until the backlog is empty."""
+        """Do part of the work. Called after each event loop iteration has sent its messages, while work remains."""
 
 
 class Observing:
@@ -39,7 +39,10 @@ class Observing:
     @property
     @abstractmethod
     def is_idle(self) -> bool:
-        """Whether the role waits for no slot and has nothing to flush. A STEADY message must not change that."""
+        """Whether the role is not waiting for any slot and has nothing to flush.
+
+        The messages of normal operation (`STEADY` in role_group.py) must not change this property.
+        """
 
 
 class ObservingEntries(Observing):

@@ -1,19 +1,21 @@
-"""Paths that bypass an actor's cycle, and the threads that run them.
+"""Paths that bypass an actor's event loop, and the threads that run them.
 
 entrance       lets a caller run an idle actor's code, one caller at a time
-frames         selects the payloads that may skip the cycle
-acceptor       votes without a cycle, or on the proposer's thread
-proposer       proposes one request, counts its votes and replies, without a cycle
+frames         selects the payloads that may bypass the event loop
+acceptor       votes outside the event loop, or on the proposer's thread
+proposer       proposes one request, counts its votes and replies, all outside the event loop
 decrees        handles a message about a decree without creating its roles
 known_senders  validates a sender's next frame with a single comparison
 
 A message reaches a role on one of four paths:
 
-1. The cycle, on the actor's own thread. The message is queued in the mailbox. All other paths fall back to this one.
+1. The event loop, on the actor's own thread. The message is queued in the mailbox. All other paths fall back to this
+   one.
 2. The fast path (`Entrance.offer`), on the actor's own thread, while it polls the transport. A small frame that
-   arrived alone is handled immediately, without the queue and the cycle.
+   arrived alone is handled immediately, bypassing the queue and the event loop.
 3. An inline cycle (`Entrance.hand_over`), on the PROPOSER's thread. The proposer has published a proposal and would
-   otherwise be idle, so it runs one cycle of the local acceptor. The vote returns through the proposer's mailbox.
+   otherwise be idle, so it runs one iteration of the local acceptor's event loop. The vote returns through the
+   proposer's mailbox.
 4. An inline vote (`Entrance.vote_inline`), on the PROPOSER's thread. The proposer's fast path calls the acceptor's fast
    path, which returns the vote.
 

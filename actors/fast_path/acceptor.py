@@ -1,4 +1,4 @@
-"""Vote without a cycle, or on the proposer's thread.
+"""Vote outside the event loop, or on the proposer's thread.
 
 Voting inline saves a thread hand-off, but if the acceptor's disk stalls, the leader stalls too and is replaced after an
 election timeout. So the acceptor's own thread votes after a slow sync, and on large proposals.
@@ -29,7 +29,7 @@ _INLINE_MILLISECONDS = 2
 
 
 class AcceptorFastPath(FastPath):
-    """The fast paths to the log's acceptor. They call the same role as a cycle does."""
+    """The fast paths to the log's acceptor. They call the same role as the event loop does."""
 
     def __init__(
         self,
@@ -54,7 +54,7 @@ class AcceptorFastPath(FastPath):
         self.write_milliseconds = float("inf")
 
     def attach(self, roles: RoleGroup) -> None:
-        """Switch to this role group for the log."""
+        """Use this role group for the log from now on."""
         self._acceptor = roles.role(Acceptor)
         self._responder = roles.role(ElectionResponder)
         self._takes_part_in_log = not self._admission.keeps_out_of(LOG)
@@ -62,7 +62,7 @@ class AcceptorFastPath(FastPath):
     def take(self, channel: str, envelope: Envelope, message: Message) -> tuple[str, Envelope] | None:
         """Vote on a proposal if its slot is the only one in flight, write the vote, and reply.
 
-        Return the reply, or None if the message needs a cycle.
+        Return the reply, or None if the event loop must handle the message.
         """
         if type(message) is not Accept:
             return None
@@ -96,7 +96,7 @@ class AcceptorFastPath(FastPath):
         return answer
 
     def run_inline(self, channel: str, payload: bytes) -> bool:
-        """Run a cycle for one frame on the proposer's thread. If the cycle might be slow, just return False."""
+        """Handle one frame in an event loop iteration on the proposer's thread. Decline (False) if that may be slow."""
         # The first call is declined, because no write has been timed yet. It only enables timing.
         self.is_timing = True
         if self.write_milliseconds > _INLINE_MILLISECONDS or len(payload) > _INLINE_BYTES:

@@ -27,7 +27,7 @@ class Entrance:
             self._mailbox.deliver(channel, payload)
 
     def hand_over(self, channel: str, payload: bytes) -> None:
-        """Handle a payload in an inline cycle.
+        """Handle a payload by running one event loop iteration on the caller's thread.
 
         Queue the payload if the actor is busy, has earlier work, or declines.
         """

@@ -1,4 +1,4 @@
-"""Select the payloads that may skip the cycle."""
+"""Select the payloads that may bypass the event loop."""
 
 from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.actors.outgoing.outbox import Outbox
@@ -45,9 +45,9 @@ class FastPath:
         return group_message.group == LOG and self.take(channel, envelope, group_message.message)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> object:
-        """Handle a frame's only message without a cycle. To decline, return a falsy value and change nothing."""
+        """Handle a frame's only message outside the event loop. To decline, return a falsy value and change nothing."""
         raise NotImplementedError
 
     def take_json(self, channel: str, payload: bytes) -> bool:
-        """Propose a payload without a cycle, if it is a published proposal. To decline, return False."""
+        """Propose a request from the JSON channel, bypassing the event loop. To decline, return False."""
         return False

@@ -1,4 +1,7 @@
-"""Propose one request, count its votes and reply, without a cycle. The protocol logic is in paxos/fast_path.py."""
+"""Propose one request, count its votes and reply, all outside the event loop.
+
+The protocol logic is in paxos/fast_path.py.
+"""
 
 from collections.abc import Callable
 
@@ -35,7 +38,7 @@ class ProposerFastPath(FastPath):
         collect: Callable[[str, Effects], None],
         end_cycle: Callable[[], None],
     ) -> None:
-        """Keep references to the cycle's components. `touched` holds the role groups that `end_cycle` flushes."""
+        """Keep references to the event loop's components. `touched` holds the role groups that `end_cycle` flushes."""
         super().__init__(wiring, known_senders, outbox, timers)
         self._time = wiring.context.time
         self._clock = wiring.clock
@@ -47,14 +50,14 @@ class ProposerFastPath(FastPath):
         self._end_cycle = end_cycle
 
     def attach(self, roles: RoleGroup) -> None:
-        """Switch to this role group for the log."""
+        """Use this role group for the log from now on."""
         self._log = roles
         self.leader = LeaderFastPath(self._wiring.context, roles)
         # role() searches all roles, which is too slow for each proposal.
         self._commands = roles.role(CommandHandler)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> bool:
-        """Propose a single operation, or count a vote for it. Return False if the frame needs a cycle."""
+        """Propose a single operation, or count a vote for it. Return False if the event loop must handle the frame."""
         self._time.milliseconds = self._clock()
         # lets_pass() comes last, because it also records the frame as received.
         if not self.leader.fits(envelope.source, message) or not self._known_senders.lets_pass(channel, envelope):
@@ -70,7 +73,7 @@ class ProposerFastPath(FastPath):
         return True
 
     def take_json(self, channel: str, payload: bytes) -> bool:
-        """Propose a single request from the JSON channel. Return False if it needs a cycle."""
+        """Propose a single request from the JSON channel. Return False if the event loop must handle the request."""
         # The fast path sends immediately, so clone detection must have finished and the detector must not need a sync.
         if not self._detector.is_alive or self._detector.needs_sync:
             return False

@@ -1,4 +1,4 @@
-"""Queue requests for new decrees while many decrees are open. More concurrency would only slow every decree down."""
+"""Queue requests for new decrees while many are in progress. More concurrency would only slow them all down."""
 
 from collections import OrderedDict
 

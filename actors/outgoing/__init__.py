@@ -1,6 +1,6 @@
 """Turn effects into frames.
 
-outbox     writes the records of a cycle, then sends its messages in frames
+outbox     writes the records of an event loop iteration, then sends its messages in frames
 routes     selects each message's channel, and whether the node's other actor receives it directly
 envelopes  builds the header of each frame
 framing    splits many or large messages across frames, and merges acknowledgements

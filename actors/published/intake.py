@@ -2,7 +2,7 @@
 
 All proposers receive each request. The leader proposes it and replies; while no leader is known, every node replies.
 Followers keep a proposal in case the leader fails. If a node drops a proposal that has an id, the node publishes a
-rejection for that id, because it might be the only node that received the proposal.
+rejection for that id. The proposal might have reached no other node, and would then get no reply.
 """
 
 from collections import deque
@@ -68,7 +68,7 @@ class JsonIntake:
             wiring.subscribe_bulk(self._channel, wiring.mailbox.deliver, self._queue.put_many)
 
     def attach(self, roles: RoleGroup) -> None:
-        """Attach the log's role group. Call this before the first cycle."""
+        """Attach the log's role group. Call this before the event loop starts."""
         self._proposer = roles.role(LogProposer)
         self._commands = roles.role(CommandHandler)
 
@@ -90,7 +90,7 @@ class JsonIntake:
         return JsonCommands((request.command,), (request.reply,))
 
     def begin_cycle(self) -> None:
-        """Handle one cycle's share of the queued proposals, rejections and reads."""
+        """Handle one event loop iteration's share of the queued proposals, rejections and reads."""
         queue = self._queue
         if queue.arrived_count - self._arrived_count >= _BURST_COUNT:
             time = self._context.time
@@ -138,7 +138,7 @@ class JsonIntake:
         self._wiring.mailbox.wake()
 
     def end_cycle(self) -> None:
-        """Log any overload, and schedule another cycle if work remains.
+        """Log any overload, and schedule another event loop iteration if work remains.
 
         Otherwise the remaining work would wait for a new message, which might never arrive.
         """
@@ -207,7 +207,10 @@ class JsonIntake:
             self._dispatch(LOG, self._node, JsonCommands(tuple(commands), tuple(replies)))
 
     def _handle_plain(self, payloads: Sequence[bytes], plain: JsonCommands, *, answers: bool) -> None:
-        """Dispatch proposals that all have an id, and so cannot be stale."""
+        """Dispatch proposals that all have an id.
+
+        The ids reveal duplicates, so it does not matter whether another leader has already committed these proposals.
+        """
         samples = self._samples
         while samples and samples[0][0] in payloads:
             payload, arrived_at = samples.popleft()

@@ -1,7 +1,7 @@
 """Queue the requests published on the JSON channel.
 
 Proposals have their own queue, so that messages from nodes and clients do not wait behind them. Reads have another, so
-that proposals do not wait behind reads. Each take_ method returns one cycle's work.
+that proposals do not wait behind reads. Each take_ method returns the work for one event loop iteration.
 """
 
 from collections import deque

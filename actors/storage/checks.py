@@ -43,7 +43,7 @@ class Checks:
     # ---- rows --------------------------------------------------------------------------------------------------------
 
     def wrong_checksum(self, table: str) -> StoreDamagedError:
-        """Return the error for a damaged row that stops the store."""
+        """Return the error for a damaged row that is fatal to the store."""
         return damaged(self._path, f"a row of {table} with a wrong checksum", "the row that was written")
 
     def damage_in(self, table: str, row: Row, chosen_through: int = 0) -> Damage:
@@ -128,7 +128,7 @@ class Checks:
     # ---- the log -----------------------------------------------------------------------------------------------------
 
     def require_revision(self, row: Row) -> None:
-        """Raise StoreDamagedError if `revision` lacks this intact row of `learned`."""
+        """Raise StoreDamagedError if the table `revision` has no row for this intact row of `learned`."""
         group, slot, _, _, first_revision, command_count, _, _ = row
         has_place = command_count and slot
         if has_place and not self._connection.execute(_HAS_REVISION, (group, first_revision, slot)).fetchone():
@@ -144,7 +144,7 @@ class Checks:
             raise self._stale("revision")
 
     def require_no_entries(self, first_slot: int, end_slot: int = END_SLOT, end_revision: int = _MAX_INTEGER) -> None:
-        """Raise StoreDamagedError if `revision` refers to one of these log slots, which are missing from `learned`."""
+        """Raise StoreDamagedError if the table `revision` refers to any of these slots, which `learned` lacks."""
         place = self._read_one("revision", _LAST_REVISION, LOG, end_revision)
         if place is not None and first_slot <= place[2] < end_slot:
             raise damaged(self._path, f"revision {place[1]} of {LOG} without its slot", f"slot {place[2]}")
@@ -162,7 +162,7 @@ class Checks:
             self.require_no_entries(first_slot, slot, first_revision)
 
     def log_from(self, first_slot: int) -> Iterator[tuple[Row, bool]]:
-        """Yield every learned row of the log from this slot on, each with a flag for whether it is intact."""
+        """Yield every learned row of the log starting at this slot, and whether the row is intact."""
         revision = None
         for row in self._connection.execute(schema.READ_LEARNED, (LOG, first_slot)):
             self.require_next(row, first_slot, revision)

@@ -192,7 +192,7 @@ def move_durably(source: Path, target: Path) -> None:
 
 
 def private(path: Path) -> Path:
-    """Create a file that only its owner can read, unless the file exists. Return the path.
+    """Create the file if it is missing, with permissions that let only its owner read it. Return the path.
 
     SQLite gives its write-ahead log the same permissions as the database.
     """

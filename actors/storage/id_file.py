@@ -150,7 +150,7 @@ class IdFile:
         return map(self._bucket, range(self.bucket_count))
 
     def check(self, first_number: int, count: int) -> None:
-        """Verify `count` buckets and their summaries, from `first_number` on. Raise IdFileDamagedError on damage."""
+        """Verify `count` buckets and their summaries, starting at `first_number`. Damage raises IdFileDamagedError."""
         self._check_size()
         for number in range(first_number, min(first_number + count, self.bucket_count)):
             self._bucket(number)

@@ -47,7 +47,7 @@ class IdFiles:
         self._check_number = 0
 
     def open(self, first_id_revision: int, is_valid: Callable[[Coverage], bool]) -> Coverage | None:
-        """Open the valid files that cover a contiguous range from this revision on. Return the last one's coverage."""
+        """Open the valid files that cover a contiguous range starting at this revision. Return the last one's range."""
         paths = [path for path in self._directory.iterdir() if path.name.startswith(self._prefix)]
         found: list[IdFile] = []
         try:

@@ -101,7 +101,7 @@ def _ids_in(database: Database, row: Row) -> Pairs | None:
 def _require_expired(database: Database, slot: int) -> None:
     """Raise StoreDamagedError unless all ids of this slot of the log have expired.
 
-    The slot cannot be repaired instead. A repair needs a running node, and a node cannot execute commands without the
+    Repairing the slot is not an option: a repair needs a running node, and a node cannot execute commands without the
     ids.
     """
     first_id_revision = database.ids.horizon(LOG).first_id_revision

@@ -118,7 +118,7 @@ def open_database(
 
 
 def journal_of(path: Path) -> Path:
-    """Return the path of the store's journal. SQLite itself uses the name with "-journal"."""
+    """Return the path of the store's journal. The suffix "-journal" is avoided, because SQLite uses it."""
     return beside(path, "-frames")
 
 
@@ -195,7 +195,7 @@ def _check_log(path: Path, guard: Guard) -> None:
 
 
 def _peek_at_owner(path: Path, mode: str) -> Owner | None:
-    """Read the store's owner through a read-only connection. Return None if that finds damage."""
+    """Read the store's owner through a read-only connection. Return None if the store is damaged."""
     try:
         with contextlib.closing(_connect(path, mode)) as connection:
             # This keeps the log's index in memory, and so leaves no file behind.

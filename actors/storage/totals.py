@@ -60,7 +60,7 @@ def _change(table: str, sign: str, row: str) -> str:
 
 
 def parse(text: str) -> dict[str, int]:
-    """Parse a text such as "voted=17 peer=0". Omit values that are damaged and no longer numbers."""
+    """Parse a string such as "voted=17 peer=0". Omit values that are damaged and no longer numbers."""
     pairs = (pair.partition("=") for pair in text.split())
     return {name: int(number) for name, _, number in pairs if number.removeprefix("-").isdecimal()}
 

@@ -228,7 +228,7 @@ class CatchingUpLearner(Learner):
         return chosen
 
     def _fits_known_value(self, vote: Vote) -> bool:
-        """Return whether this learner knows no other value at the vote's slot and ballot.
+        """Return False if this learner knows a different value for the vote's slot and ballot.
 
         The learner may have had no room to store the vote's own value. It then fetches that value again later.
         """
@@ -322,9 +322,9 @@ class CatchingUpLearner(Learner):
 
 
 def _numbered_through(slot: int, page: ChosenPage) -> Horizon | None:
-    """Return the page's horizon, with its `end_slot` raised past `slot`.
+    """Return a copy of the page's horizon whose `end_slot` is past `slot`.
 
-    The node then learns that slot without state, from a page that includes its numbering. The node cannot compute the
-    slot's revisions, because the gap before the slot may have contained entries.
+    The node then learns that slot without any replica state, from a page that includes the slot's revisions. The node
+    cannot compute those revisions itself, because the gap before the slot may have contained entries.
     """
     return page.horizon and page.horizon.raised(Horizon(LOG, end_slot=slot + 1))

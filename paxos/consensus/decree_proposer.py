@@ -136,7 +136,7 @@ class DecreeProposer(Proposer):
     # ---- phase 2 -----------------------------------------------------------------------------------------------------
 
     def _elected(self, won: Preparing) -> Effects:
-        """Lead. If no acceptor of the quorum has voted and the queue is empty, the decree is undecided."""
+        """Become leader. If no acceptor in the quorum has voted and the queue is empty, the decree is undecided."""
         effects = super()._elected(won)
         # `won.leading` is now the proposer's phase. Had an acceptor reported a vote, the call above would have proposed
         # its value again in slot 0.
@@ -159,8 +159,8 @@ class DecreeProposer(Proposer):
     def _withdraw(self, request: Withdraw) -> Effects:
         """Withdraw the commands that were never proposed. Become idle if no work remains.
 
-        The decree's handler requests this when its requests time out. It has already ended the pending queries, so the
-        search for a decision stops too.
+        The decree's handler requests this when its requests time out. The handler has already ended the pending
+        queries, so the search for a decision stops too.
         """
         self._is_finding_decision = False
         withdrawn = sending_local(Withdrawn(self.queue.withdraw(set(request.commands))))

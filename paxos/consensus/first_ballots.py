@@ -15,9 +15,9 @@ An owner with a stale store may still use the ballot twice. An acceptor that vot
 second. Each vote carries a digest of its value, so the owner never counts a vote for the wrong value, and stops. A
 quorum of promises counts only if no two of its votes contradict each other. A decree without such a quorum stays open.
 
-One member owns the ballots of all names. With a separate owner per name, each node would send smaller batches, and CPU
-use would be 1.7 times as high. While the owner is down or partitioned, each client waits half a second once and then
-uses the leader. With a shorter wait, two nodes could preempt each other's decrees.
+One member owns the first ballots of all decrees. With a separate owner per decree, each node would send smaller
+batches, and CPU use would be 1.7 times as high. While the owner is down or partitioned, each client waits half a second
+once and then uses the leader. With a shorter wait, two nodes could preempt each other's decrees.
 """
 
 from collections.abc import Collection

@@ -66,7 +66,10 @@ class LogProposer(Proposer):
 
     @property
     def proposed_end(self) -> int:
-        """Return the first slot that this proposer has not used. No slot from there on is chosen up to its ballot."""
+        """Return the first slot that this proposer has not used.
+
+        Neither that slot nor any later one has been chosen at this proposer's ballot or a lower one.
+        """
         return self.phase.next_slot if isinstance(self.phase, Leading) else self.next_slot
 
     def handle(self, source: str, message: LogProposerMessage) -> Effects:
@@ -126,8 +129,8 @@ class LogProposer(Proposer):
     def _repropose(self, phase: Preparing) -> Effects:
         """Re-propose the slots for which a quorum has reported its votes, and request the next pages of votes.
 
-        A proposer that is far behind cannot wait for all votes: they may exceed its memory and take longer than an
-        election.
+        A proposer that is far behind cannot wait for all votes: they may not fit in memory, and fetching them may take
+        longer than an election.
         """
         leading = phase.leading
         promised_end = phase.promised_end(self._quorum)

@@ -166,7 +166,7 @@ class Preparing(Struct):
         self.leading.next_slot = max(self.leading.next_slot, slot + 1)
 
     def _take_value(self, slot: int) -> bytes | None:
-        """Remove and return the value that may have been chosen in a slot, or None without a vote."""
+        """Remove and return the value that may have been chosen in a slot, or None if the slot has no vote."""
         vote = self.votes.pop(slot, None)
         if vote is None:
             return None
@@ -176,7 +176,7 @@ class Preparing(Struct):
     # ---- pages of votes. `learned_end` is the first slot that is not learned; no vote below it matters. --------------
 
     def would_leave_gap(self, acceptor: str, promise: Promise, learned_end: int) -> bool:
-        """Return whether this page begins above a slot for which the acceptor's vote is still needed and unknown."""
+        """Return whether this page skips a slot whose vote the proposer still needs from this acceptor."""
         return promise.first_slot > self._first_unknown_slot(acceptor, learned_end)
 
     def note_votes_known_to(self, acceptor: str, end_slot: int) -> None:

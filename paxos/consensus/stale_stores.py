@@ -6,7 +6,7 @@ most stale stores. The checks here cover what the proposer can observe itself:
 
 - If the proposer sees a ballot of this node that the store has not recorded, the store is stale. The node stops.
 - Votes for two values at another node's ballot show that the other store was stale. Only promises that agree count.
-- An acceptor whose store may be stale is suspected, and is asked again.
+- If an acceptor's store may be stale, the proposer discards that acceptor's replies and asks it again.
 
 A leader whose machine is reverted to a snapshot, including its memory, can reuse a slot. Two values then have votes at
 one ballot, although only one of them is chosen. A node that copies both votes of a log slot during a membership change
@@ -91,7 +91,10 @@ def ignore_conflicting_minority(phase: Preparing) -> None:
 
 
 def ask_again(phase: Phase, acceptor: str, next_slot: int) -> Effects:
-    """Discard the replies of a suspected acceptor and ask it again. `next_slot` is the first unlearned slot."""
+    """Discard the replies of an acceptor whose store may be stale, and ask it again.
+
+    `next_slot` is the first unlearned slot.
+    """
     if isinstance(phase, Preparing) and acceptor in phase.votes_known_to:
         # The votes that came with the promise stay, because they were cast.
         del phase.votes_known_to[acceptor]

@@ -7,7 +7,7 @@ Periodically a proposal goes to all acceptors, and the first quorum to vote for 
 its members does not reply, the proposal goes to all acceptors after a short timeout, and so do the next 32.
 
 The other members still vote at least once in every heartbeat interval that has writes. Rollback detection relies on
-this, because it means that a copy of such a member's store lacks a write after one interval.
+this: each vote is a write, so a copy of a member's store falls behind the original within one interval.
 """
 
 from itertools import repeat

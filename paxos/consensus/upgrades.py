@@ -29,8 +29,8 @@ def upgrade_for_next_batch(context: NodeContext) -> tuple[Action, ...]:
 def first_quota_bytes(releases: Releases) -> int:
     """Return the quota that the log's first batch sets if the cluster is new, and 0 otherwise.
 
-    The cluster version is ahead of the log only if the log is empty. A replica that merely lags also seems to belong to
-    a new cluster. That is harmless: it executes an earlier `Upgrade` first, so the `Upgrade` with this quota does
+    The cluster version is ahead of the log only if the log is empty. A lagging replica can mistake its cluster for a
+    new one. That is harmless: the replica executes an earlier `Upgrade` first, so the `Upgrade` with this quota does
     nothing.
     """
     is_new = releases.executed == FIRST_RELEASE and releases.cluster >= QUOTA_RELEASE

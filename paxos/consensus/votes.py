@@ -1,6 +1,6 @@
 """An acceptor's votes. Votes for slots that are known to be chosen are rarely needed, so they are kept only on disk.
 
-An actor writes at the end of a cycle, so a vote can be read from the store only from the next cycle on.
+An actor writes at the end of an event loop iteration, so a vote cannot be read from the store until the next iteration.
 """
 
 from redpaxos.paxos.ballot import END_SLOT
@@ -45,8 +45,8 @@ class Votes:
     def has_cast_at_ballot_of(self, vote: Vote) -> bool:
         """Return whether the acceptor has already voted at this vote's slot and ballot, and so must not vote again.
 
-        An inherited vote for the same value is the exception: the acceptor may still cast that vote itself, and only
-        then do learners count it.
+        The exception is an inherited vote for the same value: one copied from other acceptors when this acceptor
+        joined. The acceptor may still cast that vote itself, and only then do learners count it.
         """
         latest = self.latest[vote.slot]
         if latest == vote and vote.slot in self._inherited:
@@ -54,7 +54,7 @@ class Votes:
         return latest.ballot == vote.ballot
 
     def page_from(self, first_slot: int, limit_bytes: int) -> tuple[tuple[Vote, ...], int]:
-        """Return a page of votes from `first_slot` on, and the slot at which the next page begins.
+        """Return a page of votes starting at `first_slot`, and the slot at which the next page begins.
 
         That slot is END_SLOT if there is no next page.
         """

@@ -7,7 +7,7 @@
 - Each failed attempt waits twice as long for replies as the previous one. So a leader is elected however slow the
   network and the disks are.
 
-This elects a node that can communicate with a quorum in both directions, whenever there is one. Elections matter only
+If any node can communicate with a quorum in both directions, these rules elect such a node. Elections matter only
 for liveness, with one exception: if a node has forgotten the ballots that it led with, it learns them from the
 acceptors' replies. Ng, Haridi, Carbone, "Omni-Paxos" (2023), section 2; Dwork, Lynch, Stockmeyer, "Consensus in the
 Presence of Partial Synchrony" (1988); see docs/internals/protocol.md#leader-election.
@@ -423,7 +423,7 @@ class Candidate(Observing):
         return phase.heartbeat_count < self._backoff.heartbeats_per_timeout * _BURST_TIMEOUT_COUNT
 
     def _echo(self, source: str, message: Echo | Accepted) -> Effects:
-        """Record that an acceptor can reach this leader. A vote proves that as well as a heartbeat response does."""
+        """Record that an acceptor can reach this leader. Either a vote or a heartbeat response proves that."""
         phase = self.phase
         if not isinstance(phase, InOffice):
             return NOTHING

@@ -11,5 +11,8 @@ class ClassSupport(Protocol):
         ...
 
     def check_broken(self) -> frozenset[str] | None:
-        """Return the classes that are broken now, or None if a job must check first. `JobDone` then follows."""
+        """Return the classes that are broken now, or None if a job must check them first.
+
+        In that case, a `JobDone` message arrives when the job has finished.
+        """
         ...

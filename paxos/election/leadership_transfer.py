@@ -1,8 +1,8 @@
 """Leadership transfer, the leader's side: hands leadership to another node.
 
 A client can request a transfer, and a leader starts one before it shuts down.
-1. The leader asks whether the transferee is ready: it has learned what is chosen, and can reach a quorum. The leader
-   keeps proposing.
+1. The leader asks whether the transferee is ready, and keeps proposing meanwhile. The transferee is ready once it has
+   learned what is chosen and can reach a quorum.
 2. The leader pauses proposing until everything in flight is chosen. Then it instructs the transferee to campaign.
 3. If the transferee does not appear as leader within an election timeout, the old leader resumes.
 
@@ -211,7 +211,7 @@ class LeadershipTransfer:
     def _ask_again(self, phase: AwaitingReady) -> Effects:
         """Ask the transferee whether it is ready, or ask all proposers if there is no transferee yet.
 
-        Also broadcast the decisions that they need in order to catch up.
+        Also broadcast the decisions that those nodes need in order to catch up.
         """
         request = Send(phase.transferee or PROPOSERS, AskReady(self._ballot, self._proposer.next_slot))
         return Effects(send=(request,), timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot),))
@@ -267,7 +267,7 @@ class LeadershipTransfer:
         return Effects(send=(Send(phase.transferee, TakeOver(self._ballot)),), timers=(self._timer,))
 
     def _following(self, leader: str) -> Effects:
-        """Record the leader. If another node leads, end the transfer, which has succeeded if the transferee leads."""
+        """Record the leader. If another node leads, end the transfer: a success if that node is the transferee."""
         self._leader = leader
         if leader in ("", self._node) or isinstance(self.phase, NotTransferring):
             return NOTHING

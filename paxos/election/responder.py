@@ -86,7 +86,10 @@ class ElectionResponder:
         return NOTHING
 
     def _resign(self, source: str, message: Resigned) -> Effects:
-        """Consider the leader gone, unless another one leads with a higher ballot. Its late heartbeats are ignored."""
+        """Consider the leader gone, unless another node leads with a higher ballot.
+
+        Late heartbeats from the resigned leader are ignored.
+        """
         # Only a ballot's owner can resign it.
         if message.ballot.node != source:
             return NOTHING

@@ -6,7 +6,7 @@ heard from a quorum of acceptors. So a node that cannot lead is never asked to t
 over after it has kept up for a while. A node with priority 0 never leads. See
 docs/internals/protocol.md#leadership-transfer.
 
-A node that cannot run a replicated class makes no offer, since it would hand leadership back.
+A node that cannot run a replicated class makes no offer, since it would have to hand leadership back once elected.
 
 A *probe* requests any reply from the acceptors, to show that a quorum is reachable.
 """
@@ -109,7 +109,7 @@ class Transferee(Observing):
         return can_lead and self._is_other_leader(source, ballot)
 
     def _asked_ready(self, source: str, message: AskReady) -> Effects:
-        """Get ready to lead. A node with priority 0 refuses, so that the leader does not wait for that node."""
+        """Get ready to lead. A node with priority 0 refuses, so that the leader does not wait in vain."""
         if self._may_take_over(source, message.ballot):
             self._broken_on_leader = frozenset(message.broken_classes) or None
             return self._get_ready(message.ballot, message.chosen_through)

@@ -2,7 +2,7 @@
 
 A machine updates the sum of the CRC-32s of its encoded entries on every write. Recomputing that sum from memory needs
 no other node, so it also works in an idle cluster. Overwriting or removing a corrupt entry leaves the sum wrong, so the
-corruption is still detected. That matters because other entries may have been derived from it.
+corruption is still detected. That matters because other entries may have been derived from the corrupt one.
 """
 
 from collections.abc import Iterable, Iterator

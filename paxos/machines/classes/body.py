@@ -81,7 +81,7 @@ class Constants:
 class BodyChange(NamedTuple):
     """A change that a call made to a class attribute.
 
-    It is not stored, so it is either lost state or a harmless cache.
+    Class attributes are not stored, so the change either loses state or only updates a harmless cache.
     """
 
     # Names the attribute and the remedy.
@@ -99,7 +99,8 @@ class BodyChange(NamedTuple):
 
         `has_stored` means that the call also changed a field, and `returns_none` that it returned None.
 
-        For a `filled_table`, the loss is certain only if repeating the call confirms it (repeats.py).
+        If `filled_table` is set, the dict may only be a memo table. The call must then be repeated to find out whether
+        state is really lost (repeats.py).
         """
         if self.has_advanced_iterator or has_stored:
             return self.has_advanced_iterator
@@ -143,8 +144,8 @@ class BodyWatch:
     def before(self, method: str, tolerated: Container[str] = ()) -> list[Comparison]:
         """Return the comparisons to run after a method. Call this before the method runs.
 
-        `tolerated` holds the `reason` of each change that was tolerated earlier. If such a change was to a huge table,
-        only the size of that table is compared.
+        `tolerated` holds the `reason` of each earlier change that caused only a warning. If one of those changes
+        affected a huge table, only the size of that table is compared.
         """
         if method not in self._by_method:
             self._by_method[method] = list(self._watched(method))
@@ -315,7 +316,7 @@ def _has_overwritten(container: Any, former: Any, owner: type) -> bool:
 
 
 def _is_only_filled(table: object, described: list[Any], owner: type) -> bool:
-    """Return whether the only change to a plain dict is new entries without mutable data."""
+    """Return whether a plain dict has only gained entries, none of which holds mutable data."""
     if type(table) is not dict:
         return False
     # The description begins with the type and the number of keys and values.

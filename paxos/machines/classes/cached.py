@@ -1,7 +1,7 @@
 """Detects changes to the value of a row's `cached_property`, which is not stored.
 
-A value that differs from a recomputed one may merely be stale, so the property itself records the values that it
-returns.
+Recomputing the value cannot reveal a change, because a cached value also differs when it is just out of date. So the
+property itself records the values that it returns.
 """
 
 from collections.abc import Container
@@ -52,7 +52,7 @@ class CacheUse:
 
 
 class WatchedProperty(cached_property[Any]):
-    """A replacement for a `cached_property` in a row's class that also records its uses during a call."""
+    """A replacement for a `cached_property` in a row's class. The replacement records each use during a call."""
 
     def __init__(self, original: cached_property[Any], name: str) -> None:
         vars(self).update(vars(original))

@@ -36,7 +36,7 @@ def replace_struct(struct: Any, /, **changes: Any) -> Any:
 
 
 def _expose_struct_copies(names: tuple[str, ...], namespace: dict[str, Any]) -> None:
-    """Rebind `msgspec.structs.replace` to replace_struct(), wherever one of these names refers to it or its module."""
+    """Rebind `msgspec.structs.replace` to replace_struct(), if any of `names` refers to the original or its module."""
     for name in names:
         value = namespace.get(name)
         if value is _built_in_replace and namespace is not globals():
@@ -84,8 +84,8 @@ class CopyWatch:
     def forget_unstored(self, before: Iterable[int], after: Iterable[int]) -> None:
         """Forget the undeclared attributes of the copies and originals that are not in the state.
 
-        `before` and `after` are the ids of the objects in the parts of the state that the call used, as of its start
-        and its end.
+        `before` and `after` hold object ids from the start and the end of the call. They cover only the parts of the
+        state that the call used.
         """
         for number in (self._copies | self._originals.intersection(before)).difference(after):
             self._unknown.pop(number, None)

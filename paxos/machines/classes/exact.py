@@ -4,8 +4,8 @@ Most values are *plain*: msgspec encodes them, and decodes them by their annotat
 is *tagged* with its type instead: a `defaultdict`, a `datetime` with a time zone, an integer beyond 64 bits, or a value
 that does not match its annotation. Each part of a tagged value is again plain or tagged.
 
-A record with a hook is also tagged, because only that encoding can hold the attributes that the hook derives. So is a
-record with attributes that only another version of the class declares.
+A record with a `__post_init__` hook is also tagged, because only a tagged encoding can hold the attributes that the
+hook derives. A record is tagged too if it has attributes that only another version of the class declares.
 """
 
 import sys
@@ -95,7 +95,8 @@ class ValueCodec:
     def dump_part(self, value: Any, unknown: Unknown, has_transient: bool = False) -> bytes:
         """Encode a part of a value.
 
-        `has_transient` means that the value has transient attributes, which dump() checks.
+        `has_transient` means that the value has attributes that are derived on loading instead of stored. dump() checks
+        those attributes.
         """
         kind = value.__class__
         if kind in self._exact and (kind is not int or value.bit_length() < 64):
@@ -148,7 +149,7 @@ class ValueCodec:
         return self._tags[kind]
 
     def load(self, encoded: bytes, unknown: Unknown) -> Any:
-        """Decode a value, and add the mismatches of its records to `unknown`."""
+        """Decode a value. Note in `unknown` how each loaded record differs from its stored form."""
         if encoded.startswith(_TAGGED):
             name, content = decode(encoded[1:])
             return self._build(self.type_named(name), content, unknown)

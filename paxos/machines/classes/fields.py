@@ -45,7 +45,7 @@ class Annotation:
         self._decode = msgspec.msgpack.Decoder(hint).decode
 
     def encode(self, value: object) -> bytes:
-        """Encode a value to the same bytes in every process, even if one holds 1 and another has restored 1.0."""
+        """Encode a value to the same bytes in every process, even if one process holds 1 and another 1.0."""
         return encode(without_sets(self.copy(value)))
 
     def decode(self, encoded: bytes) -> Any:
@@ -125,7 +125,7 @@ class Fields:
     def digest(self) -> int:
         """Return a checksum of the fields that differ from their initial values.
 
-        A field added by a later version therefore does not affect it.
+        Adding a field in a later version therefore does not change the checksum.
         """
         return zlib.crc32(encode(sorted(self._checksums().items() - self._first_checksums.items())))
 
@@ -240,7 +240,8 @@ def _shape(value: Any, seen: set[int], depth: int = 0) -> bytes:
     """Return a value's *shape*: bytes that describe everything that a method can observe about the value.
 
     The shape includes the types, and whether a mutable object was already `seen` elsewhere in the state. A snapshot can
-    lose both. If it does, the restored state has a different digest, so the node does not use that snapshot.
+    lose either piece of information. In that case the restored state has a different digest, so the node does not use
+    that snapshot.
     """
     kind = value.__class__
     if kind in _SCALARS:

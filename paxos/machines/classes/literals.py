@@ -131,7 +131,7 @@ def _is_defined_in(value: object, owner: ModuleType | type) -> bool:
 def _bodies_of(owner: ModuleType | type, places: list[Any]) -> list[Any]:
     """Return the syntax tree of a module, or the trees of all classes with the owner's name.
 
-    The source code comes from the first of the `places` that has any.
+    The source code comes from the first of `places` whose source is available.
     """
     for place in places:
         with suppress(OSError, TypeError):

@@ -16,8 +16,8 @@ record again (exact.py).
 
 An entry, item or field that this version cannot load gets a placeholder (unreadable.py), and its bytes are kept.
 
-A field's dict is a `TrackingDict`, whose methods record each key as used by the user's method. This module therefore
-accesses it through the methods of `dict` itself.
+A field's dict is a `TrackingDict`, whose methods record each key as used by the user's method. This module's own
+accesses must not be recorded, so it calls the methods of `dict` directly.
 """
 
 from collections import OrderedDict, defaultdict
@@ -268,7 +268,7 @@ class LiveField:
             write(mapping, key, self._load_part(self._codec.values, encoded, key))
 
     def _drop_unknown(self, value: object) -> None:
-        """Forget the unknown attributes of a value that leaves the state."""
+        """Forget the undeclared attributes that were kept for a value, because the value is leaving the state."""
         for part in parts_of(value) if self._unknown else ():
             self._unknown.pop(id(part), None)
 
@@ -321,7 +321,7 @@ class LiveField:
             self._remember(key, value)
 
     def _remember(self, place: object, value: object) -> list[object]:
-        """Fingerprint the value in a place, register its mutable objects in `Places`, and return its parts."""
+        """Fingerprint the value of a field or entry, register its mutable objects in `Places`, and return its parts."""
         self._forget(place)
         parts = parts_of(value)
         if parts:
@@ -340,7 +340,7 @@ class LiveField:
 
     @property
     def is_compared_whole(self) -> bool:
-        """Whether the value has parts that are all compared whenever a method accesses the field."""
+        """Whether the value has parts, and all of them are compared whenever a method accesses the field."""
         return bool(self._fingerprints or self._items) and not self._is_dict
 
     def edit_for(self, value: Any, *, is_reached: bool) -> Edit | None:
@@ -374,12 +374,12 @@ class LiveField:
         return is_reached or value is not self.value or self._is_dict or self._has_alias is not False
 
     def used_fingerprints(self) -> list[Fingerprint]:
-        """Return the fingerprints of the places that the method may have used. edit_for() updates them."""
+        """Return the fingerprints of the values that the method may have used. edit_for() updates them."""
         places = [*self._used, *self._compared] if self._is_dict else self._fingerprints
         return [*filter(None, map(self._fingerprints.get, places)), *self._key_fingerprints.values()]
 
     def find_aliases(self) -> None:
-        """Find the places that have an alias after a call, because they must be compared after the next call too."""
+        """Find the values that have an alias after a call, because they must be compared after the next call too."""
         if self._is_dict:
             self._track_aliased_entries()
         elif self._has_alias is None:
