@@ -2,7 +2,8 @@
 
 A *tombstone* is what deduplication needs: the id, its place in the slot, and digests that distinguish a retry from a
 different value. The slot's other entries are only counted, and its other actions are gone. So a compacted slot cannot
-be executed, and exists only where a snapshot has its effects (paxos/replica/purge.py). Since release 7.
+be executed, and a store compacts a slot only if a snapshot already includes the slot's effects
+(paxos/replica/purge.py). Since release 7.
 
 Unlike a batch, the value is encoded as a MessagePack byte string. It decodes to a batch that has the same entries.
 """
@@ -65,7 +66,10 @@ def is_compacted(value: bytes) -> bool:
 
 
 def expand(content: bytes) -> Batch:
-    """Return the content of a compacted value as a purged batch, in which every command produced entries."""
+    """Decode a compacted value into a batch with placeholders for the trimmed values.
+
+    Every command in that batch stands for entries of the log; none is a duplicate.
+    """
     slot = _decoder.decode(content)
     actions: list[Action] = []
     for tombstone in slot.tombstones:

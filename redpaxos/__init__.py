@@ -144,7 +144,8 @@ def connect(
       10. Like every duration, it may be a `timedelta`.
     - `cluster_id` is the id that `redpaxos status` shows. The client trusts only that cluster. By default, it trusts
       the first cluster that answers.
-    - `second_secret` is accepted too, but signs nothing. Use it to rotate the secret without downtime.
+    - `second_secret` is also accepted on incoming messages, but is never used for signing. Use it to rotate the secret
+      without downtime.
     - `secret_file` and `second_secret_file` name files that hold these secrets. A file is read only if its secret is
       not passed as bytes.
     - `credentials_file` holds a rotating Redis password, or `credentials_command` prints one. A username may precede
@@ -158,11 +159,11 @@ def connect(
         with redpaxos.connect() as cluster:
             cluster.kv.put("greeting", "hello")
 
-    If you do pass `cluster` with `url` or `transport`, the configuration supplies only the cluster id, and only if it
-    names the same cluster and server. A warning is logged for the options that are ignored, unless the configuration
-    names another cluster.
+    If you do pass `cluster` with `url` or `transport`, the configuration supplies only the cluster id, and only if the
+    configuration names the same cluster and server. A warning is logged for the options that are ignored, unless the
+    configuration names another cluster.
 
-    A forked process cannot use the client, and must connect itself. Raises AddressError if the URL, the name or the
+    A forked process cannot use the client, and must create its own. Raises AddressError if the URL, the name or the
     environment is invalid, RejectedError if the secret or the timeout is invalid, and NotDoneError if a Redis ACL
     denies the client's channel.
     """

@@ -1,10 +1,11 @@
 """Count a store's synced writes, and compare write positions.
 
-Each incarnation counts from zero. Its number includes a random nonce, so a copy that is started never has the same
-incarnation as its original.
+Each incarnation (one run of the actor) counts from zero. The incarnation number includes a random nonce, so an actor
+that starts on a copy of a store never has the same incarnation as the original.
 
-A machine that is reverted with its memory stays in the same incarnation, and reaches the same counts with other writes.
-The trail of a position distinguishes the two histories.
+A virtual machine that is reverted to a memory snapshot stays in the same incarnation, and reaches the same counts with
+different writes. Each position therefore has a *trail*: short timestamps (*stamps*) of the latest writes. The trails
+distinguish the two histories.
 """
 
 from collections.abc import Mapping
@@ -24,7 +25,7 @@ _LONG_BYTES = 4096 * STAMP_BYTES
 
 
 def shortened(mark: Mark, trail_bytes: int = _SHORT_BYTES) -> Mark:
-    """Return the position with only its latest stamps."""
+    """Return a copy of the position that keeps only the latest stamps."""
     return Mark(mark.incarnation, mark.write_count, mark.trail[-trail_bytes:])
 
 
@@ -41,7 +42,10 @@ def contains(later: Mark, earlier: Mark) -> bool | None:
 
 
 def extended(known: Mark, found: Mark) -> Mark | None:
-    """Return the later position `found` with both trails joined, or None unless the trails overlap and match."""
+    """Return a copy of the later position `found`, with the trail of `known` prepended to its own.
+
+    Return None if the trails do not overlap, or if they differ where they overlap.
+    """
     if found.incarnation != known.incarnation:
         return None
     new_bytes = (found.write_count - known.write_count) * STAMP_BYTES
@@ -55,7 +59,10 @@ def extended(known: Mark, found: Mark) -> Mark | None:
 
 
 class Trail:
-    """The stamps of the latest writes of one incarnation. Each vote adds a stamp, so add() must not copy the others."""
+    """The stamps of the latest writes of one incarnation.
+
+    add() runs for every vote, so it must not copy the existing stamps.
+    """
 
     __slots__ = ("_stamps", "last")
 
@@ -105,15 +112,15 @@ class WriteCounter:
         return Marked(OWN, (Mark(last.incarnation, last.write_count + 1, trail[-_SHORT_BYTES:]),))
 
     def note_synced(self, record: Marked) -> None:
-        """Make this record's position the one that frames carry, now that the record is on disk."""
+        """Note that the record is on disk, so that outgoing frames now carry its position."""
         (self.mark,) = record.marks
         self._trails[self._incarnation].add(self.mark)
 
     @property
     def answer(self) -> Mark:
-        """Return the position for the response to a check.
+        """Return the position to send to a node that is checking whether this store was rolled back.
 
-        Its longer trail also covers the older positions that nodes may still relay.
+        The trail is longer than in other frames, so that it also covers the older positions that nodes may still relay.
         """
         return shortened(self._trails[self._incarnation].long_mark, _ANSWER_BYTES)
 
@@ -122,6 +129,9 @@ class WriteCounter:
         return incarnation in self._trails
 
     def lacks(self, mark: Mark) -> bool:
-        """Return whether this store never reached that position. If the stamps are gone, only the count is compared."""
+        """Return whether the position `mark` is missing from this store's history.
+
+        If the store no longer keeps the stamps for that position, only the write counts are compared.
+        """
         history = self._trails.get(mark.incarnation)
         return history is None or contains(history.long_mark, mark) is False

@@ -1,7 +1,8 @@
 """Records in an acceptor's store how far the log is chosen.
 
 A damaged vote can be repaired only if the store knows that its slot is chosen. The acceptor itself persists
-`chosen_through` only once in many slots. That alone would leave the last votes of an idle log unprotected forever.
+`chosen_through` only at intervals of many slots. Without this module, the last votes of an idle log could therefore
+never be repaired.
 """
 
 from redpaxos.paxos.context import NodeContext

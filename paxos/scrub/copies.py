@@ -9,7 +9,11 @@ from redpaxos.paxos.storage.reader import StoreReader
 
 
 def send_vote(caller: str, request: AskCopy, store_reader: StoreReader) -> Effects:
-    """Send this acceptor's vote. An inherited vote is acceptable, since the caller does not count voters."""
+    """Send this acceptor's vote.
+
+    The vote may be one that this acceptor copied from the others when it joined. That is safe, because the requester
+    does not count votes towards a quorum.
+    """
     group = request.group
     slot = request.slot
     no_vote = sending(caller, VoteCopy(group, slot, ZERO, b""))
@@ -21,7 +25,7 @@ def send_vote(caller: str, request: AskCopy, store_reader: StoreReader) -> Effec
 
 
 def send_learned(caller: str, request: AskCopy, store_reader: StoreReader) -> Effects:
-    """Send this learner's row, or say why it has none."""
+    """Send this learner's row, or the reason why the learner has no such row."""
     group = request.group
     slot = request.slot
     horizon = store_reader.horizon(group)

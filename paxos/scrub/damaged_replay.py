@@ -6,7 +6,10 @@ from redpaxos.paxos.storage.damage import Damage
 
 
 class DamagedReplay:
-    """Runs next to a replica that has no state because of this row. The node restarts when the row is repaired."""
+    """Runs alongside a replica that could not rebuild its state because of a damaged row.
+
+    The node restarts when the row is repaired.
+    """
 
     handles = (Begin,)
 

@@ -1,9 +1,10 @@
 """Replaces damaged copies of chosen values with the copies of other stores, one row at a time.
 
-A learned row is replaced by another learner's row. A damaged vote is replaced by an inherited vote for the chosen
-value. The new vote's ballot is at least as high as a ballot at which the value was chosen.
-docs/internals/protocol.md#scrubbing-and-repair explains why that is safe. The node stops if every store that could have
-a copy keeps replying that it has none. As long as any of them is silent, the repair keeps retrying.
+A learned row is replaced by another learner's row. A damaged vote is replaced by a vote for the chosen value, which is
+marked as `inherited` because this acceptor did not cast it. The new vote's ballot is at least as high as a ballot at
+which the value was chosen. docs/internals/protocol.md#scrubbing-and-repair explains why that is safe. The node stops if
+every store that could have a copy keeps replying that it has none. As long as any of those stores does not respond, the
+repair keeps retrying.
 """
 
 import zlib
@@ -59,7 +60,10 @@ class Repair:
         return _continue_after(0.0) if is_idle else NOTHING
 
     def expired(self) -> Effects:
-        """End the attempt, and ask for the next row. Raise UnrepairableError if too many attempts have failed."""
+        """End the attempt, and request copies of the next row.
+
+        Raise UnrepairableError if too many attempts have failed.
+        """
         attempt = self._attempt
         self._attempt = None
         if attempt is not None and self._is_damaged(attempt.damage):
@@ -76,7 +80,7 @@ class Repair:
         return sending(EVERYONE, AskCopy(damage.group, damage.slot)) + timeout
 
     def take(self, source: str, copy: LearnedCopy | VoteCopy) -> Effects:
-        """Repair the row with this copy if that is possible."""
+        """Repair the row with this copy, if possible."""
         attempt = self._attempt
         if attempt is None or attempt.has_copy:
             return NOTHING
@@ -122,7 +126,10 @@ class Repair:
     # ---- learned rows ------------------------------------------------------------------------------------------------
 
     def _take_learned(self, attempt: _Attempt, copy: LearnedCopy) -> Effects:
-        """Adopt another learner's row or its deletion, unless this store still needs data that the copy lacks."""
+        """Copy another learner's row, or delete the local row if that learner has deleted its own.
+
+        Do nothing if this store still needs data that the other learner has discarded.
+        """
         row = copy.row
         if row is None:
             is_deleted = copy.slot < copy.truncated_end
@@ -159,7 +166,10 @@ class Repair:
     # ---- attempts ----------------------------------------------------------------------------------------------------
 
     def _replace(self, attempt: _Attempt, record: Record) -> Effects:
-        """Write the record, unless the row has been replaced or truncated meanwhile. The next step checks the row."""
+        """Write the record, unless the row has been replaced or truncated meanwhile.
+
+        The next step of the repair verifies that the row is no longer damaged.
+        """
         attempt.has_copy = True
         records = (record,) if self._is_damaged(attempt.damage) else ()
         return Effects(persist=records) + _continue_after(0.0)
@@ -197,7 +207,7 @@ class Repair:
 
 
 def _may_be_purged(copy: LearnedCopy, row: LearnedRow) -> bool:
-    """Return whether the row's value may differ from the chosen one, because entries are trimmed."""
+    """Return whether the row's value may differ from the chosen value because trimmed entries were purged from it."""
     if row.command_count:
         return row.first_revision < copy.horizon.first_revision
     # A slot of duplicate or rejected commands has no entries, and is purged too.

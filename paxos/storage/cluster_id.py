@@ -36,24 +36,27 @@ def draw_cluster_id(store_id: str, incarnation: int) -> str:
 
 
 def founding_value(release: int) -> bytes:
-    """Return the value of the cluster id's decree, which holds the cluster version that the decision sets."""
+    """Return the value to propose in the decree that decides the cluster id.
+
+    The value is the cluster version that takes effect with the decision.
+    """
     return b"%d" % release
 
 
 def founded_release(value: bytes) -> int:
-    """Return the release in the value of the cluster id's decree. For release 4, that value is `null`."""
+    """Return the release encoded in a result of founding_value(). Release 4 proposed `null` instead of its number."""
     return int(value) if value.isdigit() else ID_RELEASE
 
 
 def is_cluster_id(text: object) -> bool:
-    """Return whether the text is a well-formed cluster id."""
+    """Return whether the string is a well-formed cluster id."""
     return isinstance(text, str) and _FORM.fullmatch(text) is not None
 
 
 def checked_cluster_id(given: object) -> str:
-    """Return the id that a user gave, which may be empty.
+    """Validate and return a user-supplied cluster id. An empty string is allowed.
 
-    Raise ConfigurationError if it is malformed.
+    Raise ConfigurationError if the id is malformed.
     """
     text = given.strip().lower() if isinstance(given, str) else given
     if text != "" and not is_cluster_id(text):
@@ -71,7 +74,7 @@ def recorded_cluster_id(peer_stores: Mapping[str, str]) -> str:
 class ClusterId:
     """One actor's knowledge of its cluster id, and of other clusters with the same name.
 
-    The actor updates it from the frames that it receives, and the roles read it.
+    The actor updates this object from incoming frames, and the roles read it.
     """
 
     __slots__ = ("_foreign_nodes", "acceptor_store_id", "given", "is_awaited", "known")
@@ -119,5 +122,5 @@ class ClusterId:
         self._foreign_nodes[node] = cluster_id, now
 
     def foreign_nodes(self, since: int) -> dict[str, str]:
-        """Return the foreign nodes seen since this time in milliseconds, each with its cluster id."""
+        """Return the nodes of other clusters seen since this time (in milliseconds), with their cluster ids."""
         return {node: cluster_id for node, (cluster_id, seen_at) in self._foreign_nodes.items() if seen_at >= since}

@@ -1,6 +1,7 @@
 """Damaged copies of chosen values. A store reports them and keeps running, because other nodes have the same values.
 
-Any other damage stops the store: nobody else knows what this node has promised, or voted in an open slot.
+Any other damage stops the store: nobody else knows what this node has promised, or how it has voted in an undecided
+slot.
 """
 
 from typing import Literal
@@ -11,7 +12,7 @@ from redpaxos.paxos.errors import PaxosError
 
 
 class Damage(Struct, frozen=True):
-    """A learned slot, or a vote in a slot that is known to be chosen, whose checksum is wrong."""
+    """A row with a wrong checksum: either a learned slot, or a vote in a slot that is known to be chosen."""
 
     kind: Literal["vote", "learned"]
     group: str

@@ -1,8 +1,8 @@
 """Releases: one number determines the wire and disk formats, and the behaviour of commands.
 
 The cluster version is the release recorded in the log, initially 1, even if the nodes support a later one
-(paxos/replica/upgrade.py). The numbers of all formats follow from the release, so a node can report which release wrote
-data that it cannot read:
+(paxos/replica/upgrade.py). Each format number belongs to exactly one release. A node that cannot read some data can
+therefore report which release wrote it:
 
     release   wire version   store format (SQLite, journal)   snapshot format
     1         10             11, 12                           5

@@ -1,9 +1,11 @@
-"""Snapshots: the executor's state before one slot, in parts that are small enough to write between two cycles.
+"""Snapshots: the executor's state before a given slot.
+
+A snapshot is split into parts that are small enough to write between two event loop iterations.
 
 A snapshot is used only if it is complete, has the right digest, and was saved for this store. This node must also have
-every machine in the snapshot that was ever called. Otherwise the state comes from the log or, if that is truncated,
-from another replica. A machine that the snapshot lacks starts empty, unless the log already has operations for it.
-Ongaro, "Consensus: Bridging Theory and Practice", section 5.
+every state machine in the snapshot, except those that were never called. Otherwise the state comes from the log or, if
+the log is truncated, from another replica. A machine that the snapshot lacks starts empty, unless the log already has
+operations for it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
 """
 
 from collections.abc import Iterable, Iterator
@@ -56,7 +58,7 @@ class Origin(Struct, frozen=True, array_like=True, gc=False):
 
 
 def origin_of(store_id: str, machines: Iterable[str]) -> Origin:
-    """Return the origin of a snapshot of these machines, in any order."""
+    """Build the Origin for a snapshot of these machines. The order of the machines does not matter."""
     return Origin(store_id, tuple(sorted(machines)))
 
 
@@ -74,9 +76,9 @@ class SnapshotReader(Protocol):
         ...
 
     def saved(self) -> Iterable[SnapshotPart]:
-        """Return the snapshot's parts, up to any damage.
+        """Return the snapshot's parts, stopping before the first damaged part.
 
-        Each iteration reads them again. Raise StorageError if they cannot be read.
+        Iterating over the result again rereads the parts. Raise StorageError if they cannot be read.
         """
         ...
 
@@ -149,7 +151,7 @@ class Verdict(Struct, frozen=True, gc=False):
 def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin) -> Verdict:
     """Check that a snapshot is complete, undamaged, of this origin, and not ahead of a log that ends at `end_slot`.
 
-    Without any parts there is no snapshot, which is not a problem.
+    If `parts` is empty, there is no snapshot, and the verdict reports no problem.
     """
     digest = _Digests()
     last: SnapshotPart | None = None
@@ -187,7 +189,7 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
 def verify_in_steps(parts: Iterable[SnapshotPart], from_slot: int = 0) -> Iterator[bool]:
     """Verify a snapshot one part at a time. Yield a boolean for each part, and a final one.
 
-    All of them are True if the snapshot is complete and undamaged, and its slot is `from_slot` or later.
+    All the booleans are True if the snapshot is complete and undamaged, and its slot is `from_slot` or later.
     """
     digest = _Digests()
     slot = 0
@@ -212,7 +214,7 @@ class SnapshotCopier:
         self._mine = _Digests()
 
     def take(self, part: SnapshotPart) -> SnapshotPart | None:
-        """Return the next part as this store keeps it, or None if the digest in the last part is wrong."""
+        """Convert the next part for this store. Return None if it is the last part and its digest is wrong."""
         self._theirs.update(part.content)
         content = part.content
         release = 0

@@ -56,21 +56,24 @@ def _could_replace(follower: Report, leader: Report, health: Health) -> bool:
 
 
 def _share_a_link(one: Report, other: Report) -> bool:
-    """Return whether two nodes reach the same addresses from the same host. If so, only their load can differ."""
+    """Return whether two nodes reach the same addresses from the same host.
+
+    If so, any difference between their round-trip times comes from load.
+    """
     addresses = {server.address for server in one.servers}
     return one.machine == other.machine and addresses == {server.address for server in other.servers}
 
 
 def _at_least_seconds(leader: Report) -> float:
-    """Return the leader's round trip, or 0 if it is unknown.
+    """Return the leader's round-trip time, or 0 if it is unknown.
 
-    The best round trip is used, because a leader is busier than a follower.
+    The shortest time is used, because a leader's extra load would otherwise make it look farther away than a follower.
     """
     return min((server.best_round_trip_seconds or 0.0 for server in _carrying(leader)), default=0.0)
 
 
 def _at_most_seconds(follower: Report) -> float:
-    """Return a follower's round trip, or infinity if it is unknown."""
+    """Return a follower's round-trip time, or infinity if it is unknown."""
     return max((server.round_trip_seconds or math.inf for server in _carrying(follower)), default=math.inf)
 
 

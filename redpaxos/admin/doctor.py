@@ -47,7 +47,7 @@ _NOT_REPORTED = "not reported by the server"
 
 
 class Finding(NamedTuple):
-    """The result of one check. "failed" means that a node would not work, and "warning" that it would still work."""
+    """The result of one check. With "failed", a node would not work. With "warning", a node would still work."""
 
     check: str
     verdict: Literal["ok", "warning", "failed", "unknown"]

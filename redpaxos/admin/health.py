@@ -152,7 +152,7 @@ class Health:
         return f"the loss of {self.leader} would stop the cluster, since no other proposer responds" if is_alone else ""
 
     def _other_clusters(self) -> str:
-        """Describe the nodes of any foreign cluster that has this cluster's name, or return an empty string.
+        """Describe the nodes of any other cluster with the same name, or return an empty string.
 
         A new client might connect to either cluster.
         """
@@ -185,7 +185,10 @@ class Health:
         return f"nodes were started with different --members and ignore each other: {shown}"
 
     def awaiting_admission(self, reports: list[Report]) -> str:
-        """Describe which nodes await admission, and whom each is waiting for. Return an empty string if none does."""
+        """List the nodes that may not vote yet, and the members that they are waiting for.
+
+        Return an empty string if there are no such nodes.
+        """
         unadmitted = [report for report in reports if report.awaits_admission]
         for report in unadmitted:
             if report.membership.number:
@@ -220,7 +223,7 @@ class Health:
         return self.release > FIRST_RELEASE or bool(self.end_slot or self.leader) or has_promised or has_first_release
 
     def release_line(self) -> str:
-        """Describe the cluster version. If a node runs a later release, add what delays finalizing the upgrade."""
+        """Describe the cluster version. If a node runs a later release, add why the upgrade is not finalized yet."""
         if not self.has_begun:
             return "the cluster has not been bootstrapped, according to the nodes that respond"
         line = f"the cluster runs as 0.{self.release}"
@@ -332,7 +335,10 @@ class Health:
         return unreadable or self.awaiting_admission([own]) or self.why_not_ready(name) or self._why_behind(own)
 
     def _why_stopped(self, name: str) -> str:
-        """Return advice if the node told a peer that it was stopping because of a stale store, or an empty string."""
+        """Return advice for a node that reported stopping because of a stale store.
+
+        Otherwise return an empty string.
+        """
         store = next((report.old_copies[name] for report in self.reports if name in report.old_copies), "")
         if not store:
             return ""
@@ -340,7 +346,7 @@ class Health:
         return f"its {store} store is stale, so it has stopped; {advice}"
 
     def _if_disk_lost(self, name: str) -> str:
-        """Return advice for a member whose data is lost. Replacing it requires a majority."""
+        """Return advice for a member whose data is lost. Replacing the member requires a majority."""
         if self._has_majority:
             return f"if that is lost, run member replace {name}"
         return "if too few data directories remain for a quorum, restore a backup into a new cluster"
@@ -350,7 +356,7 @@ class Health:
         return None if report.slots is None else max(self.end_slot, report.known_end) - report.slots
 
     def missing(self, waiting: Collection[str] = ()) -> dict[str, str]:
-        """Map each member that is not participating, or is delaying bootstrap, to the reason.
+        """Return, for each member that is not participating or is delaying bootstrap, the reason why.
 
         `waiting` names the nodes that run on an empty directory and are waiting to join.
         """
@@ -367,7 +373,7 @@ class Health:
         return {name: reasons[name] for name in members if reasons[name]}
 
     def _why_missing(self, name: str, members: tuple[str, ...]) -> str:
-        """Return why one of these members is not participating, or an empty string if it is."""
+        """Return why a member is not participating, or an empty string if it is participating."""
         others = [report for report in self.reports if report.members == members]
         own = self.nodes.get(name)
         if own is None:
@@ -475,7 +481,7 @@ def _awaited_by(report: Report) -> str:
 
 
 def _node_warnings(report: Report, median_time: float) -> Iterator[tuple[str, str]]:
-    """Yield the kind and the text of each early warning about a node. `median_time` is the median of all clocks."""
+    """Yield the kind and the message of each early warning about a node. `median_time` is the median of all clocks."""
     ahead = 0.0 if report.time is None else report.time - median_time
     if abs(ahead) > _SKEW_SECONDS:
         yield "clock_apart", f"its clock is {abs(ahead):.0f} s {'ahead' if ahead > 0 else 'behind'}: check NTP"

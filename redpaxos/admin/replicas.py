@@ -1,4 +1,4 @@
-"""Warn when acceptors have deleted old votes, and too few running nodes hold the data from those votes."""
+"""Warn when acceptors have deleted old votes, and too few running nodes still hold the chosen values."""
 
 from redpaxos.admin.health import Health, NodeWarning
 

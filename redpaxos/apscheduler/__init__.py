@@ -10,7 +10,7 @@ pace          decides how many jobs a scheduler reserves in one batch
 lateness      keeps APScheduler from dropping a run that is late only because it has waited for the store
 edits         decides which run comes next when a job is added again or changed
 host          determines which jobs a scheduler can start, and handles fork and process exit
-versions      checks that APScheduler and Python have the private attributes that the host uses
+versions      checks that APScheduler and Python have the private attributes that host.py uses
 timetable     keeps the jobs in the key-value store
 """
 

@@ -82,7 +82,7 @@ class Backlog:
         return finish
 
     def put_back(self, tried_count: int) -> None:
-        """Return the jobs of the batch to the front of the backlog, except for the first `tried_count` jobs."""
+        """Move the jobs of the batch back to the front of the backlog, except for the first `tried_count` jobs."""
         self._untried.extendleft(reversed(list(self._picked)[tried_count:]))
 
     def drop_picks(self) -> None:

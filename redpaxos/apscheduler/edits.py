@@ -1,7 +1,7 @@
 """Decide which run comes next when a program re-adds or modifies a job.
 
-A reserved run must not be rescheduled, because it would start twice. A pending run must not be dropped, even though
-every host re-adds the same jobs on startup.
+A reserved run must not be rescheduled, because it would start twice. Every host re-adds the same jobs on startup, and
+doing so must not drop a pending run.
 """
 
 from copy import copy

@@ -53,7 +53,8 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
       spent starting a process pool can make a run late.
     - A frozen or disconnected host loses the reserved runs whose `misfire_grace_time` passes. A killed host also loses
       every coroutine that has started.
-    - At the cluster's quota, jobs keep running. Only adding a new job after `start()` raises RejectedError.
+    - At the cluster's quota, jobs keep running. The only call that raises RejectedError then is one that adds a new job
+      after `start()`.
 
     Raises RejectedError if the installed APScheduler lacks a private attribute that the store uses.
     """
@@ -164,7 +165,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
             self._remove(job_id)
 
     def _timetable(self) -> Timetable:
-        """Return the stored jobs. The client is looked up for each use, because a forked child needs its own."""
+        """Return the stored jobs. The client is looked up every time, because a forked child needs a new client."""
         return Timetable(client_for_jobs(self._cluster).kv, self._name, self._exemption)
 
     def _forget_reservations(self) -> None:

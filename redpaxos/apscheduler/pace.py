@@ -31,7 +31,7 @@ class Pace:
 
     @property
     def is_last_batch_recent(self) -> bool:
-        """Whether the last batch is so recent that any of its jobs that have finished must be quick jobs."""
+        """Whether the last batch was reserved so recently that a job that has already finished counts as quick."""
         return time.time() - self.reserved_at < _QUICK_SECONDS
 
     def batch_count(self, free_count: float) -> int:
@@ -50,11 +50,14 @@ class Pace:
         return ahead_count < self._host.free_workers(job) + _EXTRA_COUNT * quick_count
 
     def record_success(self, jobs: Iterable[Job]) -> None:
-        """Record that the cluster confirmed a batch of these jobs, and raise the batch size limit."""
+        """Record that the cluster has reserved these jobs as one batch, and raise the batch size limit."""
         self.reserved_at = time.time()
         self._largest_count = min(BATCH_COUNT, self._largest_count * 2)
         self._last_batch = Counter(job.executor for job in jobs)
 
     def record_failure(self, job_count: int) -> None:
-        """Halve the next batch, because one frequently edited job fails every batch that contains it."""
+        """Limit the next batch to half the size of the failed one.
+
+        One frequently edited job fails every batch that contains it. With smaller batches, it holds up fewer jobs.
+        """
         self._largest_count = max(1, job_count // 2)

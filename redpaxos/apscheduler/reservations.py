@@ -263,7 +263,7 @@ class Reservations:
         self._polling.since = min([since, *others])
 
     def _send(self) -> None:
-        """Ask the cluster to reserve the unconfirmed batch, if there is one.
+        """Ask the cluster to reserve the planned batch, unless there is none or the cluster has already responded.
 
         If no response arrives, this raises an exception, and the next poll resends the batch. That is safe: if the
         first request succeeded, reserve() finds its receipt in the store and returns that request's revision.
@@ -291,7 +291,7 @@ class Reservations:
             self._pace.record_failure(len(reservations))
 
     def _hand_over(self) -> Iterator[ReservedJob]:
-        """Yield the reserved jobs. The scheduler submits each job to its executor before it asks for the next."""
+        """Yield the reserved jobs. The scheduler submits each job to an executor before requesting the next job."""
         for reservation in list(self._confirmed):
             job = reservation.job
             if self._host.is_stopped or not self._host.has_executor(job):
@@ -325,9 +325,9 @@ class Reservations:
             self._confirmed.popleft()
 
     def _undo(self, reservation: _Reservation) -> None:
-        """Move a job back to its reserved runs, so that any scheduler can reserve them again.
+        """Reset a job's next run to its first reserved run, so that any scheduler can reserve those runs again.
 
-        If the job has changed since the reservation, moving it back could repeat a later run. Each reserved run then
+        If the job has changed since the reservation, resetting it could repeat a later run. Each reserved run then
         becomes a separate job.
         """
         timetable = self._timetable()

@@ -64,7 +64,7 @@ class Value(Struct, frozen=True):
 
     @classmethod
     def of(cls, state: dict[str, Any], set_at: float = 0.0) -> "Value":
-        """Return the value for the state of a job."""
+        """Build the stored form of a job from its state."""
         due = text_of(state["next_run_time"]) if state["next_run_time"] else ""
         return cls(due, pickle.dumps(state, _PICKLE_PROTOCOL), set_at)
 
@@ -102,7 +102,7 @@ class Due(NamedTuple):
 class Move(Struct, frozen=True):
     """The change that reserves a job's runs up to `last_run`.
 
-    The move replaces the stored job by `following`, or removes the job if `following` is None.
+    The move replaces the stored job with `following`, or removes the job if `following` is None.
     """
 
     stored: Stored
@@ -295,7 +295,7 @@ class Timetable:
 
 
 def value_of(job: Item) -> Value:
-    """Return the value of a job's key."""
+    """Decode the value of a job's key."""
     return msgspec.msgpack.decode(job.value, type=Value)
 
 

@@ -1,7 +1,7 @@
 """Check that the installed APScheduler and Python have the private attributes that host.py uses.
 
 A new version may rename any of them. The store would then fail in the scheduler's thread, or reserve runs that no
-worker can start, so it rejects such a version up front.
+worker can start, so the store rejects such a version up front.
 """
 
 import platform

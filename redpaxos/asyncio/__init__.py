@@ -100,8 +100,8 @@ class KeyValueStore(AsyncWrapper[kv.KeyValueStore], kv.AdvisesOnNames):
     ) -> AsyncItems[kv.Change]:
         """Yield every change to keys that begin with `prefix`, in order, without gaps or duplicates.
 
-        Without `from_revision` it begins when the first change is awaited, not when this is called. Everything else is
-        as in kv.KeyValueStore.watch().
+        Without `from_revision`, the watch begins when the first change is awaited, not when this method is called.
+        Everything else is as in kv.KeyValueStore.watch().
         """
         return self._watch(prefix, from_revision, node=node, timeout=timeout)
 
@@ -170,12 +170,12 @@ class Client(RecipeFactories):
 
     @property
     def kv(self) -> KeyValueStore:
-        """Return the replicated key-value store, for which all tasks share one session."""
+        """Return the replicated key-value store. All tasks share one session."""
         return KeyValueStore(self._wrapped.kv)
 
     @property
     def ephemeral_lost(self) -> Event:
-        """Return an event that is set when this client learns that its ephemeral keys are gone, or is closed."""
+        """Return an event that is set when this client is closed, or learns that its ephemeral keys are gone."""
         return Event(self._wrapped.ephemeral_lost)
 
     def on_ephemeral_lost(self, callback: Callable[[], object]) -> Callable[[], None]:
@@ -225,9 +225,11 @@ class Client(RecipeFactories):
         return MachineClient(self._wrapped.machine(name))
 
     async def close(self) -> None:
-        """Close the client after its leaders stop. Requests in flight fail with NotDoneError or OutcomeUnknownError.
+        """Stop the campaigns that lead() started, and close the client.
 
-        It waits a few seconds for the release of locks and ephemeral keys, as client.Client.close() does.
+        Requests in flight fail with NotDoneError or OutcomeUnknownError.
+
+        This method waits a few seconds for the release of locks and ephemeral keys, as client.Client.close() does.
         If the task is cancelled meanwhile, closing continues in the background, in the same order.
         """
         await run_in_greenlet(self._wrapped.close)

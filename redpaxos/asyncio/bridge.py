@@ -1,8 +1,8 @@
 """Let a task await a call that would otherwise block its thread.
 
 The call runs in a greenlet, which has its own stack. Where the call would block until another thread settles a reply
-(redpaxos/rpc/futures.py), it switches back to the task. The task awaits the reply, which keeps the event loop running,
-and then resumes the call.
+(redpaxos/rpc/futures.py), it switches back to the task. The task awaits the reply without blocking the event loop, and
+then resumes the call.
 
 To *settle* a future is to set its result or error.
 """
@@ -108,9 +108,9 @@ def _settle(settled: "asyncio.Future[None]") -> None:
 class _Worker(greenlet):
     """The greenlet that runs one call.
 
-    Each switch to it returns either the call's result, or a future to wait for and a timeout. The greenlet switches
-    back to its `parent`, so the task sets `parent` before each switch. A task does not always run on the same greenlet:
-    an eager task starts on its creator's greenlet.
+    Each switch to this greenlet returns either the call's result, or a future to wait for and a timeout. The greenlet
+    switches back to its `parent`, so the task sets `parent` before each switch. A task does not always run on the same
+    greenlet: an eager task starts on its creator's greenlet.
     """
 
     def __init__(self, function: Callable[[], object]) -> None:
@@ -230,7 +230,7 @@ class AsyncItems(AsyncGenerator[T, None]):
         self._items.stop()
 
     async def aclose(self) -> None:
-        """Stop the iteration as stop() does, and free it unless another task is waiting for an item."""
+        """Stop the iteration as stop() does, and close the generator unless another task is waiting for an item."""
         self.stop()
         if not self._is_running:
             await super().aclose()
@@ -249,7 +249,7 @@ class AsyncItems(AsyncGenerator[T, None]):
 
 @never_ends_silently
 def _lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
-    """Yield the items of begin(). It can block too, so it is not called until the first item is requested."""
+    """Yield the items of begin(). begin() can block too, so it is not called until the first item is requested."""
     yield from begin()
 
 

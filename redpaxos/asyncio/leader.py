@@ -136,7 +136,7 @@ class Leader(AsyncWrapper[locks.Leader]):
     def _run_work(self, term: locks.Term) -> None:
         """Run the work in a task, and wait in the campaign's greenlet until the task has ended.
 
-        The task is cancelled when the term's `stop` is set. An exception of the work is raised here.
+        The task is cancelled when the term's `stop` is set. If the work raises an exception, this method re-raises it.
         """
 
         def cancel() -> None:

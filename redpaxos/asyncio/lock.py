@@ -222,7 +222,7 @@ class Lock(AsyncWrapper[locks.Lock]):
     async def __aenter__(self) -> Self:
         """Acquire the lock for this `async with`.
 
-        The end of the block releases it, even if that runs in another task.
+        The lock is released when the block exits, even if it exits in another task.
         """
         lock = self._wrapped
         block = lock._begin_block(self)  # noqa: SLF001 - the lock that this wraps, as below.

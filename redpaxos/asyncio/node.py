@@ -55,7 +55,10 @@ class Node(Generic[Connecting]):
 
     @property
     def actors(self) -> dict[str, Any]:
-        """Return a read-only Pykka ActorRef for each running actor. Waiting for their answers blocks the event loop."""
+        """Return a read-only Pykka ActorRef for each running actor.
+
+        Waiting for an actor's reply blocks the event loop.
+        """
         return self._node.actors
 
     def connect(self, *, timeout: float | timedelta | None = None) -> Connecting:

@@ -45,7 +45,7 @@ class Semaphore(SharedLock):
 
     @property
     def permits(self) -> int:
-        """Return how many holders this caller allows."""
+        """Return the maximum number of holders, as passed to semaphore()."""
         return self._wrapped.permits
 
 
@@ -70,7 +70,7 @@ class ReadWriteLock(AsyncWrapper[recipes.ReadWriteLock]):
 class QueueItem(AsyncWrapper[recipes.QueueItem]):
     """An item that this worker has claimed.
 
-    An `async with` calls done() at its end, or releases the item after an exception::
+    An `async with` block calls done() on exit, or releases the item if the block raises an exception::
 
         async with await mails.get() as item:
             await send(item.value)
@@ -195,7 +195,7 @@ class Party(AsyncWrapper[recipes.Party]):
     def lost(self) -> Event:
         """Return an event that is set when membership is lost, before the other members can notice.
 
-        Call join() again after it is set.
+        Call join() again after the event is set.
         """
         return Event(self._wrapped.lost)
 

@@ -37,9 +37,9 @@ class DatabaseScheduler(Scheduler):
         CELERY_BEAT_SCHEDULER = "redpaxos.celery:DatabaseScheduler"
 
     Interval, crontab, solar and clocked rows work, with their time zones, start times and expiry. A row that is enabled
-    or rescheduled is due only after that edit, except that a re-enabled clocked row is sent immediately. A one-off row
-    is disabled once it is sent. Renaming a row or resetting its `last_run_at` does not repeat a run. While the database
-    is unreachable, beat continues with the rows that it has read.
+    or rescheduled is not sent for times before that edit, except that a re-enabled clocked row is sent immediately. A
+    one-off row is disabled once it is sent. Renaming a row or resetting its `last_run_at` does not repeat a run. While
+    the database is unreachable, beat continues with the rows that it has read.
     """
 
     max_interval = 5.0  # An edit therefore takes effect within five seconds.

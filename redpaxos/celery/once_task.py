@@ -1,7 +1,7 @@
 """Execute a Celery task once, however often the broker delivers it.
 
-A *delivery* is one handover of a message from the broker to a worker. The terms *job* and *record* are defined in
-redpaxos/once/.
+A *delivery* is one handover of a message from the broker to a worker. A *job* is the work that is done once for a key,
+and its *record* is the job's state in the cluster (redpaxos/once/).
 """
 
 import inspect
@@ -179,7 +179,7 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
         """Handle a redelivered message whose result was available only to its first delivery.
 
         The first delivery may be about to store the result in Celery, so this delivery waits for that. If the first
-        worker has died, this delivery succeeds with a placeholder result. Otherwise the task would stay pending
+        worker has died, this delivery succeeds with a placeholder result, so that the task does not stay pending
         forever.
         """
         if self._stores_result():

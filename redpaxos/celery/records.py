@@ -146,9 +146,10 @@ def _changed_timetables(former: dict[str, _Timetables], current: dict[str, str],
 
 
 def _recent(timetables: _Timetables, now: datetime) -> _Timetables:
-    """Return the timetables that other hosts might still be using.
+    """Return only those timetables that other hosts might still be using.
 
-    A timetable is also dropped if its retirement time is far in the future, because that time comes from a wrong clock.
+    A timetable that was retired long ago is left out. So is one whose retirement time is far in the future, because
+    that time must come from a wrong clock.
     """
     return {
         timetable: gone_at

@@ -118,7 +118,7 @@ class RowRecords:
         return entries if is_written else None
 
     def write_sent(self, row: Row, now: datetime) -> bool:
-        """Record that the row is sent. Returns False, and writes nothing, if the lock was lost."""
+        """Record that the row's task is being sent. Returns False, and writes nothing, if the lock was lost."""
         known = self._known[row.id]
         self._before_sending = {row.id: known}
         return self._write({row.id: _RowRecord(known.timetable, since=now, is_spent=row.is_one_off)})

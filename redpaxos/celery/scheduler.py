@@ -236,7 +236,10 @@ class Scheduler(Beat):  # type: ignore[misc] # Celery has no types.
         return False
 
     def _now(self) -> datetime:
-        """Return the current time in UTC, because Python ignores DST when it compares two times in the same zone."""
+        """Return the current time in UTC.
+
+        Python ignores DST when it compares two times in the same zone, so local times could compare incorrectly.
+        """
         now: datetime = self.app.now()
         return now.astimezone(UTC)
 

@@ -19,7 +19,7 @@ _log = getLogger(__name__)
 def timetable_of(entry: Any, zone: tzinfo) -> str:
     """Return the digest of an entry's timetable and time zone.
 
-    The digest covers the class and the arguments by which Celery pickles the timetable, because those do not change
+    The digest covers the class and the arguments with which Celery pickles the timetable, because those do not change
     with Celery's version.
     """
     return digest((entry.schedule.__reduce__()[:2], str(zone)))
@@ -62,7 +62,7 @@ def aware(time: datetime) -> datetime:
 
 
 def one_line(value: object) -> str:
-    """Format a name or an error as one log line, because users of Django's admin might control its text."""
+    """Format a name or an error as one log line, because users of Django's admin could inject line breaks."""
     return printable(" ".join(str(value).split()))
 
 

@@ -56,7 +56,7 @@ class Channels:
         return f"{self._prefix}:*"
 
     def json_channel(self, name: str) -> str:
-        """Return the JSON channel of this name."""
+        """Return the full name of the given JSON channel."""
         return f"redpaxos:{self._cluster}:{name}"
 
     @staticmethod

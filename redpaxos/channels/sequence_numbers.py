@@ -3,7 +3,7 @@
 Each sender numbers its frames on each channel. A repeated number is a duplicate, and a skipped one is a gap. Frames may
 arrive out of order, so a recent gap may close again.
 
-Each new incarnation of a sender has a higher incarnation number, and numbers its frames from the start again.
+Each time a sender restarts, it gets a higher *incarnation* number, and numbers its frames from the start again.
 """
 
 from collections import OrderedDict

@@ -17,7 +17,7 @@ def alias_options(parameters: list[click.Parameter]) -> list[click.Option]:
 
 
 def merge_aliases(context: click.Context) -> None:
-    """Move the value of each alias to its option. A flag overrides a variable, whichever name each of them uses."""
+    """Move the value of each alias to its option. A flag overrides a variable, under either name."""
     for alias, name in ALIASES.items():
         if alias not in context.params:
             continue

@@ -1,8 +1,8 @@
 """Run a command as a child process, forward signals to it, and stop everything that it started.
 
 A command may leave processes running when it exits. For example, a killed shell script leaves the program that it was
-waiting for. On Linux this process adopts such orphans (it is a *subreaper*). It waits for them, and stops them if the
-command has to stop.
+waiting for. On Linux this process adopts such orphans (it is a *subreaper*). It waits for the orphans, and stops them
+if the command has to stop.
 """
 
 import ctypes
@@ -173,7 +173,7 @@ class Supervised:
                 return
 
     def _handle(self, number: int, frame: FrameType | None = None) -> None:
-        """Forward a received signal, unless the command has received it too."""
+        """Forward a received signal, unless the terminal has already sent it to the command."""
         if self._is_starting:
             self._delayed_signals.append(number)
         elif not self._terminal_has_delivered(number):

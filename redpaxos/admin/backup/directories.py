@@ -1,7 +1,7 @@
 """Take a backup from the data directories of stopped nodes, without Redis.
 
-Opening a store writes to it, so this module reads copies. It never joins the cluster, so it does not check whether a
-store is still allowed to vote.
+Opening a store writes to it, so this module reads copies. The copies never take part in the cluster, so the module does
+not check whether a store is still allowed to vote.
 
 The state comes from the log with the most learned slots, and is rolled forward with the votes of all acceptors
 (paxos/replica/recovery.py).
@@ -147,7 +147,7 @@ def _open_copies(directory: Path, scratch: Path, cluster: str, stack: ExitStack)
 
 
 def _open_copy(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -> _Copy | None:
-    """Copy a directory's stores and keep the copies open until `stack` exits. Return None if it has no stores."""
+    """Copy a directory's stores and keep the copies open until `stack` exits. Return None if there are no stores."""
     place = _copy_stores(directory, scratch)
     found = [name for name in _STORES if (place / name).exists()]
     if not found:
@@ -231,7 +231,7 @@ def _check_one_history(copies: Sequence[_Copy]) -> None:
 
 
 def _untrimmed_part(learned: Learned) -> Batch:
-    """Return a slot's value without its commands and trims, because a purge may have rewritten those on some nodes."""
+    """Strip the commands and trims from a slot's value, because a purge may have rewritten them on some nodes."""
     batch = decode_batch(learned.value)
     kept = tuple(action for action in batch.actions if not isinstance(action, LogCommand | Trim))
     return replace(batch, actions=kept)
@@ -247,7 +247,7 @@ class _RecoveredState(State):
         super().__init__(node, cluster_id, has_quorum=False)
 
     def _ask(self, request: ReadBackup) -> BackupPage:
-        """Return the backup handler's response, which is the only message it sends for a request."""
+        """Pass a request to the backup handler, and return the one message that the handler sends in response."""
         page = self._handler.handle("", request).send[0].message
         assert isinstance(page, BackupPage)
         return page

@@ -1,7 +1,7 @@
 """Write to the file systems that backups are kept on, such as network shares and mounted object stores.
 
-Many support only some kinds of sync, and cannot change a file once it is closed. A backup uses the strongest sync that
-is supported, and still fails on an I/O error. A node's stores never use these fallbacks.
+Many of these file systems support only some kinds of sync, and cannot change a file once it is closed. A backup uses
+the strongest sync that is supported, and still fails on an I/O error. A node's stores never use these fallbacks.
 """
 
 import errno

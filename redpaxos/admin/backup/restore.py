@@ -83,13 +83,13 @@ def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> lis
 
 
 def revision_after(header: Header, now_seconds: float) -> int:
-    """Return a revision that is higher than any that can have been issued since the backup.
+    """Return a revision that is higher than any revision that may have been issued since the backup.
 
     Both the original cluster and an earlier restore may have issued revisions.
 
     The current time in microseconds qualifies, because no cluster issues a revision every microsecond. If the clock is
-    clearly behind, the result is the backup's revision plus a large gap. That is only a fallback, because the gap may
-    put this restore ahead of later ones.
+    clearly behind, the result is the backup's revision plus a large gap. That is only a fallback, because this
+    restore's revisions may then be higher than those of a later restore.
     """
     now = int(now_seconds * 1e6)
     taken_at = int(header.taken_at.timestamp() * 1e6)
@@ -290,7 +290,7 @@ def _verify(cluster: Source, backup: BackupFile, progress: Progress | None) -> N
 
 
 def _verify_log(cluster: Source, backup: BackupFile, progress: Progress | None) -> None:
-    """Compare the entries. The settings of the new cluster may have trimmed more of them."""
+    """Compare the restored log with the backup, allowing for entries that the new cluster has already trimmed."""
     saved = backup.records(EntryRecord)
     for found in tracked(cluster.entries(), progress, "verifying log entries", backup.count(EntryRecord)):
         # `saved` is one iterator, so this skips the entries that the cluster has trimmed away.

@@ -37,7 +37,7 @@ def verify_and_prune(new: Path, keep_count: int, progress: Progress | None = Non
 
 
 def _verified(path: Path, progress: Progress | None) -> Header:
-    """Read a new backup and return its header. Delete it if it is damaged, so that later runs do not count it."""
+    """Read a new backup and return its header. Delete a damaged backup, so that later runs do not count it."""
     try:
         with path.open("rb") as file:
             return BackupFile(file, progress=progress).header

@@ -130,7 +130,7 @@ class State(ABC):
         return page
 
     def _execute_votes(self) -> bool:
-        """Execute missing votes on a copy of the replica, and return whether such a copy was made."""
+        """Roll a copy of the replica forward with the votes that it lacks. Return whether a copy was made."""
         return False
 
     @abstractmethod

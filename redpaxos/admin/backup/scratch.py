@@ -38,7 +38,7 @@ def scratch_in(parent: Path) -> Iterator[Path]:
 
 
 def _remove_if_abandoned(scratch: Path) -> None:
-    """Remove a directory whose lock was once held and is now free."""
+    """Remove a directory if a backup once locked it and no longer holds the lock."""
     with suppress(OSError):
         # Mounted object stores cannot reopen a file for writing, and NFS grants readers only a shared lock.
         with (scratch / _LOCK).open("rb") as lock:

@@ -86,7 +86,7 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
 
 
 def require_replicas(members: Membership, leaving: set[str], reports: Reports) -> None:
-    """Raise RejectedError if too few of the remaining members could keep the truncated part of the log.
+    """Raise RejectedError if too few of the remaining members could keep a snapshot of the truncated slots.
 
     After a removal the members copy each other's votes, and each member then truncates its log as far as any other
     member has. From then on the truncated slots exist only in replicas' snapshots, and an acceptor-only member has no
@@ -165,7 +165,7 @@ def decided_members(client: Client, reports: Reports, deadline: float) -> Member
 
 
 def announce(client: Client, members: Membership) -> None:
-    """Query every proposer for the decree that decided this membership.
+    """Ask every proposer to look up the decree that decided this membership.
 
     A proposer that missed the decision learns it this way, and restarts with these members.
     """
@@ -184,7 +184,7 @@ def _change(
     propose: Callable[[Membership, Reports], Membership],
     timeout: float,
 ) -> Membership:
-    """Propose memberships until the change is done. A concurrent change can take the next number first."""
+    """Propose the change until it is decided. A retry is needed if a concurrent change takes the next number."""
     deadline = time.monotonic() + timeout
     reports = read_reports(client.status(timeout=min(1.0, timeout)))
     members = reported_members(reports)

@@ -1,7 +1,7 @@
 """Execute `redpaxos member add`, `remove` and `replace`: validate the whole command, then make each change.
 
-A node is *waiting* if it was started on an empty directory with `--waits` and is not yet a member. Its *store* is its
-acceptor's database, whose id the new membership records.
+A node is *waiting* if it was started on an empty directory with `--waits` and is not yet a member. A node's *store* is
+its acceptor's database. The new membership records the id of that store.
 """
 
 import time
@@ -95,7 +95,7 @@ class MemberCommand:
         return members
 
     def _is_replaced(self, members: Membership, lost: str, name: str) -> bool:
-        """Return whether an earlier run of the command has already replaced the member `lost` by the node `name`."""
+        """Return whether an earlier run of the command has already replaced the member `lost` with the node `name`."""
         if name != lost:
             has_left = lost in members.former and lost not in members.members
             return has_left and name in members.members
@@ -112,7 +112,7 @@ class MemberCommand:
         return reported_members(self.reports, thread_of(self._client).where)
 
     def _check_count(self, members: Membership, count: int, advice: str) -> None:
-        """Raise RejectedError if the number of members would change to an even `count`, unless that is forced."""
+        """Raise RejectedError if the number of members would change to an even `count`, unless `force` is set."""
         becomes_even = count % 2 == 0 and count != len(members.members)
         if becomes_even and not self._force:
             reason = f"{count} members are no safer than {count - 1}, since both survive the loss of {count // 2 - 1}"

@@ -58,7 +58,7 @@ class WaitingNode:
 
 
 def waiting_stores(client: Client, timeout: float = _ANSWER_SECONDS) -> dict[str, Collection[str]]:
-    """Return the acceptor store ids of the waiting nodes, by name. Two nodes may have been started with one name."""
+    """Return the acceptor store ids of the waiting nodes, by name. Two nodes may have the same name."""
     found: dict[str, set[str]] = {}
     for source, answer in thread_of(client).answers(_WAITING, AskReport(), timeout):
         if isinstance(answer, RegisterStore):

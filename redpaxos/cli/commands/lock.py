@@ -222,7 +222,7 @@ def _acquire(held: "Lock", wait: float, timeout: float) -> bool:
 def run_held(
     held: "Lock", ttl: float, command: Supervised, watchdog: Watchdog | None = None, **environment: str
 ) -> tuple[int, bool]:
-    """Run the command. Return its exit code, and whether the lock was certainly held until it exited.
+    """Run the command. Return its exit code, and whether the lock was definitely held until the command exited.
 
     While the command runs, this process periodically checks with the cluster that it still holds the lock.
     Raises NotDoneError if the command was not started, and LockLostError if it had to be stopped.

@@ -169,7 +169,7 @@ def trim(*, before: int, cluster: Cluster, timeout: float, as_json: bool) -> Non
 
 
 class _SayOnce(logging.Handler):
-    """Prints each of the reader's warnings to standard error once, although a command makes several reads."""
+    """Prints each warning about a read to standard error only once, even if the command makes several reads."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -218,7 +218,7 @@ def _say_if_beyond_end(
 
 
 def follow_with_retries(read: Callable[[int], Iterator[T]], first: int, place: Callable[[T], int]) -> Iterator[T]:
-    """Yield everything that `read` returns from position `first` on, forever.
+    """Yield everything that `read` returns, starting at position `first`. The iteration never ends.
 
     While no node responds, print one notice and keep retrying. `place` returns an item's position, so that no item is
     yielded twice.

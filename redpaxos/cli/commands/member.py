@@ -111,7 +111,7 @@ def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_j
 def _execute_change(
     change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, force: bool, as_json: bool
 ) -> None:
-    """Validate the node `names`, make the change, and print the new membership. `force` is --force."""
+    """Validate the node `names`, make the change, and print the new membership. `force` is the --force flag."""
     from redpaxos.admin.members.changes import member_states
     from redpaxos.admin.members.steps import MemberCommand
     from redpaxos.channels.names import check_name

@@ -44,7 +44,7 @@ _SIGNAL_SECONDS = 0.5
 
 
 class _CommaList(click.types.StringParamType):
-    """The value of one --members, --roles or --machines. An environment variable is one value, even with spaces."""
+    """The comma-separated value of --members, --roles or --machines. An environment variable is not split at spaces."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
         return [rv]
@@ -53,7 +53,7 @@ class _CommaList(click.types.StringParamType):
 def imported_machines(
     context: click.Context, parameter: click.Parameter, texts: tuple[str, ...], *, may_be_missing: bool = False
 ) -> "Machines":
-    """Import the state machines that each --machines names, as in `votes=tally:Votes,…`.
+    """Import the state machines listed in the --machines options, such as `votes=tally:Votes,…`.
 
     Their modules may be on the Python path or in the current directory. If a name is repeated, the last one wins.
     """
@@ -232,7 +232,7 @@ def _started(options: dict[str, Any], joined: dict[str, tuple[str, ...]]) -> "No
     """Start a node.
 
     If its stores do not match the last --members flag, retry with `joined`, which combines the lists of all repeated
-    flags. Release 0.6 combined them in this way when it created the stores.
+    flags. Release 0.6 combined repeated flags in this way, so stores that it created have the combined list.
     """
     from redpaxos.actors.storage.base import OptionMismatchError
     from redpaxos.node.options import make_node
