@@ -1,8 +1,8 @@
 """Reconstruct, in the caller's process, an exception that a method of a replicated class raised.
 
 The copy is an instance of two classes: the exception's own class, and the redpaxos error that says whether the call
-ran. It has the text, the `args` and the attributes of the original (paxos/machines/classes/exceptions.py). No module is
-imported for it, and no constructor is called.
+ran. The copy has the message, the `args` and the attributes of the original (paxos/machines/classes/exceptions.py).
+Building the copy imports no module and calls no constructor.
 """
 
 import builtins
@@ -36,7 +36,8 @@ def copy_of(raised: Raised, details: Details | None, error: RedpaxosError, repli
 
     The result is an instance of both the exception's class and the class of `error`.
 
-    Return just `error` if this process has none of the exception's classes. Nodes of release 4 send no details.
+    Return just `error` if this process has none of the exception's classes. `details` is None if the node runs release
+    4, which does not send them.
     """
     # Every copy inherits the error's attributes, so these two are always present.
     vars(error).update(type_name=raised.type_name, text=raised.text)
@@ -151,7 +152,7 @@ class _Copy(Exception):  # noqa: N818 - it is never raised under this name.
 
 @cache
 def _subclass(ours: type, theirs: type) -> Any:
-    """Return a class that inherits from a redpaxos error and a user's exception, and has the latter's name."""
+    """Return a subclass of both a redpaxos error and a user's exception, named after the user's exception."""
     members = {
         "__module__": theirs.__module__,
         # A frozen dataclass would refuse its attributes.

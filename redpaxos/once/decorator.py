@@ -41,12 +41,12 @@ def once(
       `redpaxos.connect`.
     - `key` names the job in the whole cluster. It is a format string over the arguments, or a function of the same
       arguments. A key that would contain a memory address raises RejectedError.
-    - `if_died` says what the next caller does if a worker died in the job: "repeat" the job, or "raise"
+    - `if_died` says what the next caller does if a worker died during the job: "repeat" the job, or "raise"
       WorkerDiedError.
     - `keep` is how many seconds the result is kept, by default forever. After that the job runs again. With 0, only the
       callers that waited get the result. Runs of the job then never overlap, but a later call runs it again.
-    - `wait` is how many seconds a caller waits for another caller before it raises NotDoneError. It also raises that
-      error if the cluster is unreachable.
+    - `wait` is how many seconds a caller waits for another caller before it raises NotDoneError. The same error is
+      raised if the cluster is unreachable.
     - `ttl` is the number of seconds after which a silent worker counts as dead.
 
     The caller that does the work gets the function's own return value. The other callers get an equal value, or
@@ -110,7 +110,7 @@ class _LateCodec:
 
 
 def client_for_jobs(cluster: Cluster) -> Client:
-    """Return this process's client for a `cluster` argument: a client, a function that connects, or None.
+    """Return this process's client for `cluster`, which is a client, a function that returns one, or None.
 
     None stands for `redpaxos.connect`. If a test has replaced that function, the replacement is called.
     """

@@ -52,7 +52,7 @@ class ExactJson:
         return self._read(json.loads(text))
 
     def _written(self, value: Any) -> Any:
-        """Convert a value for JSON: a scalar is unchanged, and anything else becomes its class name and content."""
+        """Return a value's JSON form: a scalar as it is, and anything else as its class name and content."""
         if value is None or type(value) in (bool, int, float, str):
             return value
         kind = type(value)
@@ -122,7 +122,7 @@ class ExactJson:
         return value
 
     def _class_named(self, name: str) -> type | None:
-        """Return the class with the name `MODULE:PATH`, or None if it is neither given nor in a loaded module."""
+        """Return the class with the name `MODULE:PATH`, or None if it is not in `classes` or a loaded module."""
         module, _, path = name.partition(":")
         found: object = sys.modules.get(module)
         for step in path.split("."):

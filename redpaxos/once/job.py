@@ -74,9 +74,9 @@ class ResultNotStoredError(RedpaxosError):
 
 
 def current_token() -> int:
-    """Return the fencing token of the job that calls this. A caller that repeats the job gets a higher token.
+    """Return the fencing token of the current job. A caller that repeats the job gets a higher token.
 
-    Give it to the database that the job writes to::
+    Pass the token to the database that the job writes to::
 
         database.execute(
             "UPDATE stock SET count = 6, token = :token WHERE token <= :token",
@@ -177,7 +177,7 @@ class Job:
     def _leave_work(self, error: BaseException | None = None) -> bool:
         """Remove the token from the context, and return whether the work failed with an ordinary exception.
 
-        Only then may the caller delete its record, so that the next caller retries.
+        The caller may delete its start record only after such an exception. The next caller then retries the job.
         """
         if isinstance(error, GeneratorExit):
             # The garbage collector closes a coroutine amid other code, where it must not set a variable or wait.

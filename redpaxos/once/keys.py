@@ -1,7 +1,8 @@
 """Derive a job's key from the arguments of a call, so that the same call has the same key in every process.
 
 The key is the printed form of the arguments, normalized where equal values print differently: sets and dicts are
-sorted, and 7.0 becomes 7. Ambiguous text is rejected. An example is a memory address, which a later object can reuse.
+sorted, and 7.0 becomes 7. A key that different calls could share is rejected. For example, a key must not contain a
+memory address, because a later object can reuse that address.
 """
 
 import gc
@@ -75,7 +76,7 @@ def key_of_all_arguments(prefix: str, function: Callable[..., Any]) -> Callable[
 
 
 def _checking(make_text: Callable[..., str]) -> Callable[..., Key]:
-    """Wrap the user's key function so that the text it returns is validated."""
+    """Wrap the user's key function so that the key it returns is validated."""
 
     def key_of(*args: Any, **kwargs: Any) -> Key:
         text = make_text(*args, **kwargs)
@@ -95,7 +96,7 @@ def _check_fields(key: str, signature: inspect.Signature) -> None:
 class _PlainFormatter(Formatter):
     """Formats like `str.format`, but normalizes fields without a format spec, such as 7.0 to 7.
 
-    It records the values that it formats, so that the text can be checked against them.
+    It records the values that it formats, so that the resulting key can be checked against them.
     """
 
     def __init__(self) -> None:
@@ -111,7 +112,7 @@ class _PlainFormatter(Formatter):
         return super().format_field(value if format_spec else self._made_plain(value), format_spec)
 
     def _made_plain(self, value: Any) -> Any:
-        """Normalize a value and return it. The normalized value is recorded too, because it appears in the text."""
+        """Return the normalized form of a value. That form is recorded too, because it appears in the key."""
         plain = _plain(value)
         if plain is not value:
             self.values.append(plain)
@@ -152,9 +153,9 @@ def _by_name(signature: inspect.Signature, args: Sequence[Any], kwargs: Mapping[
 
 
 def _checked(text: str, values: list[object]) -> str:
-    """Return the key for a text that was built from these values, with each set in the text sorted.
+    """Validate a key that was built from `values`, and return it with the members of each set sorted.
 
-    Raises RejectedError if calls with other values could produce the same text.
+    Raises RejectedError if calls with other values could produce the same key.
     """
     if not text or not isinstance(text, str):
         raise RejectedError(f"the key of a job must be text, found {reprlib.repr(text)}")
@@ -195,7 +196,7 @@ def _held_by(part: Any) -> list[Any]:
 
 
 def _flaw_in(text: str, parts: list[Any]) -> str:
-    """Return why the text is ambiguous, or "" if it is not. `parts` are the objects that it was built from."""
+    """Return why a key is ambiguous, or "" if it is not. `parts` are the objects that the key was built from."""
     numbers = {int(number, 0) for number in _NUMBER.findall(text)}  # With base 0, the prefix 0x means hexadecimal.
     if not numbers.isdisjoint(map(id, parts)):  # An object's id() is its memory address.
         return _ADDRESS

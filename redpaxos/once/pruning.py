@@ -1,7 +1,7 @@
 """Delete old results of jobs.
 
-Every deletion requires the revision that was read, so a job that has started again since is left alone. Only one page
-of keys is in flight at a time, so other requests and heartbeats are served in between.
+Every deletion requires the revision that was read, so a job that has restarted since that read is left alone. Only one
+page of keys is in flight at a time, so other requests and heartbeats are served in between.
 """
 
 from collections import Counter
@@ -60,7 +60,7 @@ def prune(
 
     - `cluster` is as in once().
     - `prefix` selects the jobs whose key starts with it.
-    - `undated` also deletes results stored by 0.5.0 or earlier, which have no time, however recent they are.
+    - `undated` also deletes results stored by 0.5.0 or earlier, regardless of age. Those results have no timestamp.
     - `dry_run` only counts.
     - `timeout` applies to each request. After an error some results may be deleted, and it is safe to call again.
 

@@ -5,9 +5,10 @@ A job that has not started has no record. Each job has the lock `once/KEY`, and 
 not a valid lock name is replaced by a prefix and a digest.
 
 Some calls had a different KEY in release 3 (keys.py). Such a call acquires the locks of both keys and writes its record
-under both, in one transaction. A release 3 host therefore waits for such a call and finds its result, and vice versa.
+under both, in one transaction. Callers on release 3 and on later releases therefore wait for each other and share
+results.
 
-A Holding has a `token` only while its lock is held.
+Each lock is managed by a Holding (locks/holding.py), which has a `token` only while the lock is held.
 """
 
 import re
@@ -109,7 +110,7 @@ class LockedRecord:
 
     @property
     def is_forked(self) -> bool:
-        """Whether this object is a copy in a child process that the job's work has forked."""
+        """Whether this object is a copy in a child process that was forked by the job."""
         return self._store.session.thread.is_forked
 
     def read(self) -> None:
@@ -123,8 +124,8 @@ class LockedRecord:
     def replace(self, record: JobRecord | None, ttl: float | None = None) -> bool:
         """Write or delete the record if the lock is held and the stored record equals `known`.
 
-        Returns True on success. On failure, this updates `known`, or detects that the lock is lost. It blocks while the
-        cluster is unreachable.
+        Returns True on success. On failure, this updates `known`, or detects that the lock is lost. The call blocks
+        while the cluster is unreachable.
         """
         values = dict.fromkeys(self.keys, msgspec.json.encode(record) if record else b"")
         if record and len(values[self.key]) > _LARGEST_COPY_BYTES:
@@ -138,7 +139,7 @@ class LockedRecord:
         return True
 
     def acquire(self, wait: float) -> bool:
-        """Acquire the lock unless this caller has it, and return whether that worked within `wait` seconds."""
+        """Wait up to `wait` seconds for the lock unless this caller already holds it. Return whether it is held."""
         wait = min(wait, FOREVER_SECONDS)
         for key in self.keys:
             if not self._holdings[key].token:
@@ -203,7 +204,7 @@ class LockedRecord:
             self._check_waiting()
 
     def _check_waiting(self) -> None:
-        """Raise OutcomeUnknownError if waiting for the cluster cannot succeed."""
+        """Raise OutcomeUnknownError if no response from the cluster can arrive, so that waiting is pointless."""
         connection = self._store.session.thread.engine.connection
         if connection.other_cluster is not None:  # Only another cluster of the same name answers.
             raise connection.unknown_outcome(f"the state of job {self.key!r} is unknown")

@@ -1,7 +1,8 @@
 """Store a job's result in its record, so that other callers get an equal value or an error that explains why not.
 
-A record holds the result as plain JSON, which is decoded according to the return annotation. Where that would change
-the result, the record also holds its exact form (exact.py). Release 3 reads only the plain form.
+A record holds the result as plain JSON, which is decoded according to the return annotation. If plain JSON would change
+the result, the record also holds the result's *exact form*, which includes type names (exact.py). Release 3 reads only
+the plain form.
 """
 
 import inspect
@@ -30,7 +31,7 @@ _PRINTED_EXCEPTION = re.compile(r"\w+\(")  # Release 3 gave the repr of an excep
 
 
 class ResultCodec:
-    """Stores and reads the results of one function. `encode` and `decode` convert them to plain JSON and back.
+    """Stores and reads the results of one function. `encode` and `decode` convert to and from plain JSON.
 
     With `may_change`, a result that has no exact form is stored as plain JSON anyway.
     """
@@ -49,7 +50,7 @@ class ResultCodec:
         self._may_change = may_change
 
     def records_with(self, result: object, done: JobRecord) -> Iterator[JobRecord]:
-        """Yield the record `done` with the result added, and then shorter fallbacks in case it is too large to store.
+        """Yield a copy of `done` that includes the result, then smaller fallbacks in case that copy is too large.
 
         The last fallback has no result. It only says why the result could not be stored.
         """

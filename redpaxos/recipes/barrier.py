@@ -3,9 +3,9 @@
 Each waiting caller has a *place*: an ephemeral key whose value is the `parties` argument of that caller. Places are
 ordered by revision. One more key, the *gate*, holds the revision of the last place that has passed.
 
-When a caller counts enough places beyond the gate, it advances the gate past those places. A caller that times out also
-rewrites the gate, so that no other caller can advance the gate based on an outdated count. The last caller to leave
-deletes the gate, because all later places are beyond it anyway.
+When a caller counts enough places beyond the gate, it advances the gate past those places with a compare-and-swap. A
+caller that times out rewrites the gate as it leaves. That fails the compare-and-swap of any other caller whose count is
+now outdated. The last caller to leave deletes the gate, because all later places are beyond it anyway.
 """
 
 from contextlib import suppress
@@ -50,8 +50,8 @@ class Barrier(Described):
         """Block until `parties` callers are waiting, including this one.
 
         `timeout` limits the wait for the other callers; by default there is no limit. Raises NotDoneError if the caller
-        has left and was not counted. Raises OutcomeUnknownError if the caller might have been counted. That happens if
-        the cluster did not hear from the caller for `ttl` seconds, or did not answer when `timeout` ended.
+        stopped waiting and was not counted. Raises OutcomeUnknownError if the caller might have been counted. That
+        happens if the cluster did not hear from the caller for `ttl` seconds, or did not answer when `timeout` ended.
         """
         timeout = to_seconds(timeout)
         deadline = Deadline(self._store, timeout)
@@ -76,7 +76,7 @@ class Barrier(Described):
             raise NotDoneError(f"{problem} ({self._store.session.thread.where})")
 
     def _has_passed(self, place: Holding, deadline: Deadline) -> bool:
-        """Wait until the gate has advanced past the place. Return False if the caller leaves before that."""
+        """Wait until the gate has advanced past the caller's place. Return False if the caller leaves first."""
         while True:
             try:
                 has_passed = self._step(place, deadline)
@@ -119,9 +119,9 @@ class Barrier(Described):
         return False if has_left else None
 
     def _write_gate(self, gate: Item, passed: int, deadline: Deadline, *more: Operation) -> bool:
-        """Set the gate to `passed`, execute `more`, and return True.
+        """Set the gate to `passed` and execute the operations in `more`, in one transaction.
 
-        Returns False if the gate changed after it was read.
+        Returns True on success, and False if the gate changed after it was read.
         """
         unchanged = Condition(gate.key, Subject.REVISION, "=", gate.revision)
         writes = [Put(gate.key, b"%d" % passed), *more]

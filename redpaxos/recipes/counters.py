@@ -65,8 +65,8 @@ class Counter(Described):
     def _add_by_comparing(self, amount: int, seconds: float, deadline: float) -> int:
         """Add with a compare-and-swap loop, until it succeeds or the deadline passes.
 
-        This is the fallback for when the store cannot add: before release 4, and for numbers that are too long for the
-        store or are in another format.
+        This is the fallback for when the store cannot do the addition itself. That happens before release 4, and with
+        numbers that are too long for the store or are in another format.
         """
         pause_seconds = 0.0
         while True:
@@ -119,9 +119,9 @@ class Ids(Described):
 
 
 def _request_timeout(seconds: float, deadline: float) -> float:
-    """Return the timeout for one request. It ends slightly after the deadline, but is never longer than `seconds`.
+    """Return a request timeout that ends slightly after the deadline, capped at `seconds`.
 
-    A write that timed out exactly at the deadline would often have an unknown outcome.
+    Without that margin, a write sent just before the deadline would often time out with an unknown outcome.
     """
     return min(seconds, round(max(0.0, deadline - time.monotonic()) + ROUND_TRIP_SECONDS / 2, 1))
 

@@ -1,4 +1,4 @@
-"""Let a scheduler record its runs even in a full cluster, because one of its jobs may be the one that frees space."""
+"""Let a scheduler record its runs even if the quota is used up, because one of its jobs may free up space."""
 
 import math
 import time
@@ -17,7 +17,7 @@ _WARNING_INTERVAL_SECONDS = 3600.0
 
 
 class QuotaExemption:
-    """Retries a transaction as exempt from the quota if the quota rejects it. Warns about that at most once an hour."""
+    """Retries an over-quota transaction with an exemption from the quota. Logs a warning at most once an hour."""
 
     def __init__(self, log: Logger) -> None:
         self._log = log

@@ -83,7 +83,7 @@ class Deadline:
         thread.run(await_change, thread.engine, prefix, revision, self.left())
 
     def await_removals(self, prefix: str) -> None:
-        """Wait until this client's released claims with this prefix have been removed.
+        """Wait until the claims that this client has released under this prefix are deleted from the store.
 
         Raises NotDoneError if the cluster does not answer in time.
         """
@@ -110,7 +110,7 @@ class Deadline:
     def await_free(self, free: Free) -> bool:
         """Wait until a key of this range is free for this caller, and return True.
 
-        Returns False at the deadline. It can also return False earlier.
+        Returns False at the deadline, and sometimes earlier.
         """
         thread = self._store.session.thread
         # All contenders wait at the leader, which wakes only one of them per free key. None means no response.

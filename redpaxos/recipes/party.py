@@ -1,8 +1,8 @@
 """Group membership: track which members of a party are alive.
 
-A member has a *place*: a claim that never waits, and that expires with the member's session. A Holding
-(locks/holding.py) keeps that claim. The Holding has a `token` only from the time of joining until the claim is
-released.
+Each member has a *place*: a key that is created like a lock's claim, but is granted immediately. The key expires with
+the member's session. It is managed by a Holding (locks/holding.py), which has a `token` only from the join until the
+key is released.
 """
 
 from collections.abc import Iterator
@@ -54,7 +54,7 @@ class Party(Described):
     def lost(self) -> Event:
         """Return an event that is set when the membership is lost, like `Lock.lost`.
 
-        The event is set before other members can see this member leave. Call join() again after that.
+        The event is set before other members can see this member leave. To rejoin after a loss, call join() again.
         """
         return self._losses.of(self._place())
 
@@ -88,7 +88,7 @@ class Party(Described):
 
     @never_ends_silently
     def observe(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iterator[list[str]]:
-        """Yield the current members, and again after each change.
+        """Yield the list of members now, and again after each change.
 
         Raises NotDoneError if the cluster is unreachable for `timeout` seconds, by default the client's timeout. With
         `timeout=math.inf` the iterator survives any outage. Any thread can end the iteration by calling the iterator's
@@ -126,12 +126,12 @@ class Party(Described):
             place.leave(error)  # Unlike leave(), this raises nothing that would hide the body's exception.
 
     def _place(self) -> Holding:
-        """Return the first place that is held, or else the last one."""
+        """Return the Holding of this object's membership: the first one that has a token, or else the newest."""
         places = list(self._places.copy())  # Other threads may change the dict meanwhile.
         return next((place for place in places if place.token), places[-1])
 
     def _join(self, timeout: float | timedelta, block: Block) -> None:
-        """Join unless this object is already a member, and release the new place when `block` exits."""
+        """Join unless this object is already a member. A new membership ends when `block` exits."""
         former = self._place()
         seconds = self._store.seconds(timeout)
         is_member = former.token and not former.is_set()  # A Holding is set once it counts as lost.

@@ -1,9 +1,9 @@
-"""A work queue that gives each item to one worker at a time, and keeps it until a worker marks it as done.
+"""A work queue that gives each item to one worker at a time, and keeps the item until it is marked as done.
 
 An item has two keys. Its *entry* is an empty key under order/, where keys sort by priority and age. The other key,
 under value/, holds the item's value. A worker's claim is a key that has the entry's key as its prefix, and so sorts
-directly after it. The claim expires with the worker's session, and the item is then free again. A delay is also a
-claim, with a TTL instead of a session.
+directly after the entry. The claim expires with the worker's session, and the item is then free again. A delay is also
+a claim, with a TTL instead of a session.
 
 The store finds and claims the first free item in one command. Before release 4, workers race for that item, using the
 same keys.
@@ -206,11 +206,11 @@ class Queue(Described):
     def get(self, *, timeout: float | timedelta | None = None, **unknown: Never) -> QueueItem:
         """Claim the first free item, and return it. `timeout` limits the wait for one; by default there is no limit.
 
-        Without a limit, it also waits for a cluster that is unreachable. It then raises NotDoneError only when the
-        client is closed, or when only a different cluster answers.
+        Without a limit, the call also waits out an outage of the cluster. It raises NotDoneError only if the client is
+        closed, or if the only responses come from a different cluster.
 
-        With a limit, it raises EmptyError if no item was free in time. It raises NotDoneError if the cluster does not
-        answer within the client's timeout, or has not answered by the time that a positive `timeout` expires.
+        With a limit, the call raises EmptyError if no item was free in time. It raises NotDoneError if the cluster does
+        not answer within the client's timeout, or has not answered by the time that a positive `timeout` expires.
         """
         if unknown:
             raise unknown_keyword(Queue.get, next(iter(unknown)))
@@ -255,9 +255,10 @@ class Queue(Described):
         return sum(1 for item in self._store.items(self._order, timeout=timeout) if _is_entry(item))
 
     def _search_lines(self, deadline: Deadline) -> Iterator[Line]:
-        """Yield a Line whenever an item is likely to be free. Each Line asks the store to claim the first free item.
+        """Yield a claim request (a Line) whenever an item is likely to be free.
 
-        Between two attempts this waits for a free item, until the deadline.
+        Each request asks the store to claim the first free item. Between requests, wait for a free item until the
+        deadline.
         """
         free = Free(self._order)
         is_likely = self._had_item
@@ -287,7 +288,7 @@ class Queue(Described):
     # ---- before the cluster is upgraded to release 4 -----------------------------------------------------------------
 
     def _race_lines(self, deadline: Deadline) -> Iterator[Line]:
-        """Until the deadline, repeatedly read the entries and yield a Line that claims the first free item."""
+        """Until the deadline, repeatedly read the entries and yield a claim request for the first free item."""
         while True:
             page = self._store.ls(self._order, limit=_PAGE_COUNT, timeout=deadline.request_timeout())
             # The upgrade to release 4 may have been finalized meanwhile, or the client has only now learned of it.
@@ -307,7 +308,7 @@ class Queue(Described):
                 return
 
     def _line_to(self, entry: Item) -> Line:
-        """Return a Line that claims this entry, unless another worker has claimed it since it was read."""
+        """Return a claim request for this entry. It fails if another worker has claimed the entry since the read."""
         unchanged = Condition(entry.key, Subject.REVISION, "=", entry.revision)
         # Each claim writes the entry again, so that its version counts the attempts. _keys_of() uses the two reads.
         counting = (Put(entry.key, b""), Get(entry.key), Get(appended_key(self._values, entry.created)))

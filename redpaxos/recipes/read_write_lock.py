@@ -1,7 +1,7 @@
 """A fair read-write lock, which is held by many readers or one writer, in request order.
 
 Readers and writers share one queue of claims. A writer waits for all claims ahead, and a reader for the writers ahead.
-So a later reader does not overtake a waiting writer, and neither kind starves. Hunt and others, "ZooKeeper"
+So a later reader does not overtake a waiting writer, and neither kind starves. See Hunt et al., "ZooKeeper"
 (2010), section 2.4.
 """
 
@@ -42,7 +42,7 @@ class _Side(Lock):
 
     @staticmethod
     def _to_claim(item: Item) -> Claim:
-        """Parse a claim from a key, whose value is the mode, a space and the holder."""
+        """Parse a claim from a stored key. The key's value is the mode and the holder, separated by a space."""
         return Claim(item.value.partition(b" ")[2].decode(errors="replace"), item.revision)
 
 

@@ -1,8 +1,8 @@
 """A fair distributed semaphore, which grants permits in request order.
 
 Like a lock, a semaphore is a queue of claims. Each claim records the number of permits that its caller specified. A
-claim gets a permit when fewer claims are ahead of it than the smallest of these numbers, so the number of holders never
-exceeds the limit that any holder specified.
+claim's limit is the smallest such number among itself and the claims ahead of it. The claim gets a permit once the
+number of claims ahead is below that limit. The number of holders therefore never exceeds what any holder specified.
 """
 
 import math
@@ -61,15 +61,15 @@ class Semaphore(Lock):
 
     @staticmethod
     def _to_claim(item: Item) -> Claim:
-        """Parse a claim from a key, whose value is the number of permits, a space and the holder."""
+        """Parse a claim from a stored key. The key's value is the permit count, a space, and the holder."""
         return Claim(item.value.partition(b" ")[2].decode(errors="replace"), item.revision)
 
 
 def _obstacle(permits: int, ahead: Sequence[Item]) -> str | None:
     """Return None if a claim gets a permit. Otherwise return the common key prefix of the claims that block it.
 
-    One of the blocking claims must be removed first. `permits` is the claim's own limit, and `ahead` lists the earlier
-    claims, nearest first.
+    The claim cannot get a permit until one of the blocking claims is removed. `permits` is the number that the claim
+    specifies, and `ahead` lists the earlier claims, nearest first.
     """
     allowed = permits
     for count, item in enumerate(ahead, 1):

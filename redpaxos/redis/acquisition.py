@@ -1,8 +1,8 @@
 """Hold a lock with redis-py's semantics: a token identifies the holder, and the lock expires with a TTL.
 
 The token is the value of the lock's claim, so any process that knows the token can release the lock. A caller waits
-with a claim that is tied to its session. Once that claim is first, a TTL replaces the session, so the lock outlives its
-process, as a key in Redis does.
+with a claim that is tied to its session. Once that claim is first in the queue, a TTL replaces the session, so the lock
+outlives its process, as a key in Redis does.
 """
 
 import hashlib
@@ -35,8 +35,8 @@ _NO_REVISION = -1
 class Acquisition:
     """One acquisition of a lock, or one attempt to acquire it.
 
-    Its `holding` keeps the claim in this process. If `holding` is None, this represents a token that another object or
-    process has acquired.
+    `holding` manages the claim in this process. It is None if the lock was acquired by another object or process, and
+    only the token is known here.
     """
 
     queue: ClaimQueue  # The claims to the lock. bind() sets it.
@@ -97,7 +97,7 @@ class Acquisition:
     def is_owned(self) -> bool:
         """Return whether this acquisition holds the lock.
 
-        Where no response can arrive, as in some finalizers, this relies on the local clock.
+        If this thread cannot wait for the cluster, as in some finalizers, the answer is based on the local clock.
         """
         if self.holding is None or can_wait():  # Without a Holding, only the cluster knows.
             return self._find() is not None
@@ -126,8 +126,8 @@ class Acquisition:
     def abandon(self, error: BaseException | None = None) -> None:
         """Release the lock, unless its caller has already released it or passed it on.
 
-        `error` is the exception that is exiting a `with`. If it is given, this can wait briefly for the cluster.
-        Otherwise this does not wait.
+        `error` is the exception that is propagating out of a `with` block, if any. The call waits for the cluster only
+        if `error` is given, and then only briefly.
         """
         holding = self.holding
         if self.is_open and holding is not None:
@@ -190,14 +190,14 @@ class Acquisition:
         return branch
 
     def _delete_claim(self) -> bool:
-        """Delete this acquisition's claim directly, without a Holding. Returns False if the claim is not first."""
+        """Delete this acquisition's claim without a Holding. Returns False if the claim does not hold the lock."""
         claim = self._find()
         if claim is None:
             return False
         return self._store.txn([guard_for(claim)], [Delete(claim.key)]).succeeded
 
     def _find(self) -> Item | None:
-        """Read the claim that holds the lock, and return it if it belongs to this acquisition."""
+        """Read and return the claim that holds the lock, provided that the claim belongs to this acquisition."""
         claims = self._store.ls(self.queue.line.prefix, limit=1).items
         if not claims:
             return None
@@ -209,9 +209,10 @@ class Acquisition:
 
 
 def _give_up_if_removed(lost: "ref[Holding]") -> None:
-    """Release a lost acquisition if the cause of the loss is that another process removed its claim.
+    """Release an acquisition that was lost because another process removed its claim.
 
-    Once `sure_until()` has passed, the cause could be just an unresponsive cluster, and the lock might still be held.
+    Do nothing once `sure_until()` has passed. The loss may then mean only that the cluster is unresponsive, and the
+    lock might still be held.
     """
     holding = lost()
     if holding is not None and time.monotonic() < holding.sure_until():

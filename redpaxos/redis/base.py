@@ -100,7 +100,7 @@ class OnCluster(Described):
 
     @property
     def fencing_token(self) -> int:
-        """Return a number that is higher than that of every earlier holder.
+        """Return the fencing token, which is higher than the token of every earlier holder.
 
         Raises LockError unless this caller has acquired the lock.
         """
@@ -126,7 +126,7 @@ class OnCluster(Described):
         return claim
 
     def _bound(self, acquisition: Acquisition) -> Acquisition:
-        """Return the acquisition, after binding it to a cluster client if it has no suitable one.
+        """Bind the acquisition to a cluster client unless it already has a suitable one, and return the acquisition.
 
         If the credentials of `redis` have changed, the acquisition gets a new client, because the server might reject
         the old credentials.
@@ -233,7 +233,7 @@ class OnCluster(Described):
 
     @contextmanager
     def _releasing(self, acquisition: Acquisition) -> Iterator[None]:
-        """Forget the acquisition if the block succeeds or raises LockNotOwnedError.
+        """Mark the acquisition as released if the wrapped code succeeds or raises LockNotOwnedError.
 
         After any other error the acquisition stays open, so that the caller can try again.
         """
@@ -247,7 +247,7 @@ class OnCluster(Described):
     # ---- the `with` statement ----------------------------------------------------------------------------------------
 
     def _fill_block(self, block: Block, before: Acquisition | None) -> None:
-        """Tie the acquisition that acquire() has just added, if any, to the `with`, which releases it on exit.
+        """If acquire() has just acquired the lock, make the `with` block release that acquisition on exit.
 
         `before` is the acquisition that the caller had before that call.
         """
@@ -266,15 +266,15 @@ class OnCluster(Described):
     def _cancel_block(self, block: Block, before: Acquisition | None) -> None:
         """Release whatever acquire() added, because `__enter__` is failing and `__exit__` will not be called.
 
-        The lock may be held anyway, because a signal handler may have raised just after acquire().
+        The lock may be held despite the failure, because a signal handler may have raised just after acquire().
         """
         self._fill_block(block, before)
         block.finish(None)  # Releases what the block holds.
 
     def _empty_block(self, block: Block | None, held: Acquisition | None) -> None:
-        """Detach the acquisition from its `with` after release() has returned, so that the `with` does not release it.
+        """Stop the `with` block from releasing its acquisition, now that release() has returned.
 
-        A subclass's release() may deliberately keep the lock.
+        A subclass's release() may deliberately keep the lock, and the block must not override that decision.
         """
         if block is None or held is None:
             return
@@ -301,7 +301,7 @@ class OnCluster(Described):
         return own if is_acquired_again else held
 
     def _release_for_block(self, held: Acquisition | None) -> None:
-        """Release what a `with` holds when it exits in a different task or thread from the one that entered it."""
+        """Release the acquisition of a `with` block that was entered in one task or thread and exits in another."""
         if held is None or not held.is_open:
             raise LockError(f"Cannot release {_UNLOCKED}", lock_name=self.name)
         with self._releasing(held):

@@ -71,7 +71,7 @@ def _comparable(value: Any) -> Hashable:
 
 
 def _checked_server(server: Any) -> Any:
-    """Return a synchronous client that can carry the cluster's messages. Raises NotDoneError for a gateway."""
+    """Return a synchronous client for the cluster's messages. Raises NotDoneError if `server` is a gateway."""
     client = _for_threads(server)
     if _is_gateway(client):
         raise NotDoneError(

@@ -4,8 +4,8 @@ An acquisition is *open* until its caller releases the lock. A caller is identif
 `contextvars` context (locks/callers.py). A task that a caller starts acts on that caller's behalf.
 
 redis-py also lets one caller acquire the lock and a second caller, which never acquired it, continue with the same
-object. The second caller gets the latest acquisition, unless that caller might be acting on behalf of an earlier
-acquisition.
+object. The second caller gets the latest acquisition, unless that caller might have been handed an earlier acquisition
+instead.
 """
 
 import asyncio
@@ -19,7 +19,7 @@ from redpaxos.redis.acquisition import Acquisition, to_bytes
 
 
 class Local:
-    """The acquisitions of one lock object. It keeps the last one of each caller, for as long as that caller exists."""
+    """The acquisitions of one lock object. Each caller's latest acquisition is kept while that caller exists."""
 
     def __init__(self) -> None:
         # Keyed by flow, or by task or thread for a token that the program has assigned.
@@ -125,7 +125,7 @@ class Local:
         return Acquisition(token)
 
     def _made_by(self, runner: object) -> Acquisition | None:
-        """Return the result of own() if this task or thread made that acquisition, and otherwise None.
+        """Return the caller's own acquisition if the task or thread `runner` made it, and otherwise None.
 
         Under `sync_to_async`, one thread has a different flow in each call.
         """

@@ -35,7 +35,7 @@ class WrongTypeError(RejectedError, TypeError):
 
 
 def check_type(name: str, value: object, kind: Any) -> None:
-    """Raise a RejectedError that names the argument unless the value has this type.
+    """Check that the value has this type. Otherwise raise a RejectedError that names the argument.
 
     A bool does not count as a number.
     """
@@ -112,7 +112,7 @@ def checked_id(chosen: str | None) -> str:
 
 
 def checked(check: Callable[[str], str], text: str) -> str:
-    """Return `check(text)`. Raises RejectedError if the text is invalid."""
+    """Return `check(text)`. Raises RejectedError if the string is invalid."""
     check_type("a name", text, str)
     try:
         return check(text)

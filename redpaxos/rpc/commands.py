@@ -5,8 +5,8 @@
 - An attempt is open until it gets a definite response. While an attempt is open the command may still be chosen, so
   the call never fails with NotDoneError.
 - A conditional append expects the log to end at a given revision. If a conflict shows that the log is past that
-  revision, all attempts are settled, because the log never shrinks. If the log is short of that revision, only one
-  attempt is settled, because another could be executed once the log gets there.
+  revision, all attempts are settled, because the log never shrinks. If the log has not reached that revision, only the
+  answered attempt is settled, because another attempt could be executed once the log gets there.
 - A decree is first sent to the proposer that owns the first ballots, because only that proposer may skip phase 1.
   Clients that propose for the same name therefore use the same proposer, which avoids dueling proposers.
 - A proposer can be reachable by clients but cut off from a quorum. The leader has a quorum, so a decree falls back to
@@ -65,10 +65,10 @@ _Key = tuple[str, str]
 
 
 class _UnknownCalls:
-    """The calls that finished with an open attempt. The set uses bounded memory and has no false negatives.
+    """The set of calls whose outcome is unknown. It uses bounded memory and has no false negatives.
 
-    Each older call is hashed to one bit, and several ids share a bit. The client can therefore report an unknown
-    outcome for a call that was not done, which is safe.
+    Recent calls are stored exactly. Each older call is hashed to one bit, and several ids share a bit. The client can
+    therefore report an unknown outcome for a call that was not done, which is safe.
     """
 
     def __init__(self) -> None:
@@ -219,7 +219,7 @@ class Commands:
             raise
 
     def _check_other_calls(self, key: _Key, error: Exception) -> None:
-        """Raise OutcomeUnknownError in place of the error if another call with the same id has an open attempt."""
+        """Raise OutcomeUnknownError instead of `error` if another call with the same id may have taken effect."""
         if key in self._unknown or any(other.may_succeed_unseen for other in self._running.get(key, ())):
             _, request_id = key
             problem = f"{error}; but an earlier request with id {request_id} may have succeeded"
@@ -350,7 +350,7 @@ class Commands:
         """Return the proposer for the next attempt, or None if none is suitable.
 
         `asked` is the proposer that received the last attempt. If `may_stay` is true, a decree may use that proposer
-        again even if another one leads.
+        again even if it is not the leader.
         """
 
         def is_only_node(proposer: ProposerId, leader: str) -> bool:
@@ -433,7 +433,7 @@ _DECODER = json.JSONDecoder(parse_int=_to_integer, parse_float=_to_float)
 
 
 def is_proposed(command: Command | None, entry: Entry) -> bool:
-    """Return whether the entry holds the command's id and value, and is not the first of a batch."""
+    """Return whether the entry has the command's id and value, and does not begin a batch of several values."""
     if command is None or command.id != entry.id or entry.count > 1:
         return False
     return is_same_json(command.value, entry.value)

@@ -188,7 +188,7 @@ class Connection:
         return True
 
     def why_silent(self) -> str:
-        """Explain a missing response: return the transport's last error, or else advice on what to check."""
+        """Explain why no response arrived: return the transport's last error, or else advice on what to check."""
         if self.last_error:
             return self.last_error
         if self.other_cluster is None:

@@ -99,8 +99,8 @@ class TimeBudget:
 class Bell:
     """Wakes one sleeping thread. If ring() is called first, the next sleep() returns immediately.
 
-    It is a bare lock, which stays locked until ring() is called. No other primitive is safe both in a signal handler
-    and, under gevent, between a greenlet and a real thread.
+    The bell is a plain lock, which stays locked until ring() is called. No other primitive is safe both in a signal
+    handler and, under gevent, between a greenlet and a real thread.
     """
 
     def __init__(self) -> None:
@@ -233,8 +233,8 @@ class InterruptibleFuture(Reply[T], Future[T]):
 def can_wait() -> bool:
     """Return whether a response can arrive while this thread blocks.
 
-    It cannot if this is a thread of a client, transport or node; callbacks and the garbage collector run user code on
-    those threads too. Nor can it during interpreter finalization, when no other thread runs.
+    No response can arrive if this thread belongs to a client, transport or node. User code can run on those threads, in
+    callbacks and finalizers. Nor can a response arrive during interpreter shutdown, when no other thread runs.
     """
     if sys.is_finalizing():
         return False

@@ -85,8 +85,8 @@ class SessionHandle:
 class QueryClient:
     """Sends queries to the replicated state machines.
 
-    Every user-visible part of a client references this object, and nothing else does. When it is garbage collected, the
-    program can no longer use the client, so the client is closed.
+    Every user-visible part of a client references this object, and nothing else does. Once this object is garbage
+    collected, the program can no longer use the client, so the client is closed.
     """
 
     def __init__(self, thread: ClientThread) -> None:
@@ -110,7 +110,7 @@ class QueryClient:
         return thread.run(thread.engine.reads.ask, machine, question, consistency, node, thread.seconds(timeout))
 
     def watch(self, machine: str, question: bytes, *, node: str = "", timeout: float) -> bytes | None:
-        """Long-poll a state machine for changes. If there are none for a while, the result only reports its progress.
+        """Long-poll a state machine for changes. If nothing changes for a while, the result reports only progress.
 
         Returns None on timeout.
         """

@@ -16,7 +16,7 @@ class Kept(Protocol):
     """A claim that the client holds in the cluster for a caller."""
 
     def set(self) -> object:
-        """Set the event that notifies the caller that the claim is lost, and that it must stop."""
+        """Notify the caller that the claim is lost, so that the caller stops its work."""
         ...
 
     def leave_at_exit(self) -> None:
@@ -47,7 +47,7 @@ class ClientLocks:
 
     @property
     def has_only_overdue_removals(self) -> bool:
-        """Whether the client still has claims, but only ones whose removal has run past its `lingers_until`."""
+        """Whether the client has claims left, and all of them are removals that are past their `lingers_until`."""
         are_overdue = [removal.lingers_until <= self._loop.now for removal in self.removals.values()]
         return bool(are_overdue) and all(are_overdue) and not self.kept
 
@@ -62,7 +62,7 @@ class ClientLocks:
         return all(reply.done() for reply in present)
 
     async def prepare_close(self, closer: Thread) -> None:
-        """Stop the leaders' work, then notify all holders that their claims are lost, and wait for the removals.
+        """Stop all election campaigns, notify all holders that their claims are lost, and wait for the removals.
 
         `closer` is the thread that closes the client.
         """

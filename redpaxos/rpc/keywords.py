@@ -58,9 +58,9 @@ def hides_unknown(function: F) -> F:
 def unknown_keyword(function: Callable[..., object], keyword: str, options: Sequence[str] = ()) -> WrongTypeError:
     """Return the error for a keyword that the function does not accept.
 
-    A function that acquires something takes `**unknown` and calls this itself. It cannot use a decorator, because a
-    signal handler could raise in the decorator's wrapper after the acquisition, and nothing would then undo the
-    acquisition.
+    A function that acquires a resource takes `**unknown` and calls unknown_keyword() directly. Such a function cannot
+    use a decorator, because a signal handler could raise in the decorator's wrapper after the acquisition, and nothing
+    would then undo the acquisition.
     """
     known = [name for name in (*_keywords_of(function), *options) if name != "self"]
     problem = f"{function.__name__}() got an unexpected keyword argument {keyword!r}"

@@ -133,7 +133,7 @@ def _why_refused(message: object) -> str:
 
 
 def _normalized(command: object) -> Any:
-    """Return the command with text as UTF-8 and durations as seconds. The caller reports malformed fields."""
+    """Return an equivalent command with strings as UTF-8 and durations as seconds. The caller reports bad fields."""
     if not isinstance(command, KeyValueCommand):
         return command
     match command:

@@ -126,7 +126,7 @@ class LeaderFinder:
             self.owner = None
 
     async def require_release(self, release: int, what: str, timeout: float, leaving: tuple[str, ...] = ()) -> None:
-        """Wait until the cluster runs as this release of redpaxos. `what` names the feature that needs the release.
+        """Wait until the cluster version reaches this release. `what` names the feature that needs the release.
 
         The request asks the leader to finalize the upgrade to that release, ignoring the members that are `leaving`.
         Raises RejectedError if the cluster stays on an older release, and NotDoneError if no leader responds.
@@ -210,7 +210,7 @@ class LeaderFinder:
         return False
 
     def _receive(self, source: str, message: WireMessage) -> None:
-        """Record the leader that a proposer reports. A new leader also announces itself to its clients unasked."""
+        """Record the leader that a proposer reports. A new leader also sends its clients an unsolicited report."""
         if not isinstance(message, LeaderInfo):
             return
         known_leader = self.leader

@@ -1,6 +1,6 @@
-"""Read the log page by page, up to an end that a quorum confirms.
+"""Read the log page by page, up to its end as confirmed by a quorum.
 
-Any node can serve the pages, but that node might lag. A reader that reaches the end of that node's log therefore
+Any node can serve the pages, but a node might lag. A reader that reaches the end of a node's log therefore
 requests the *confirmed end*: the end of the log on a node that has just served a linearizable read. The reader
 continues until it gets there. If no quorum confirms an end, the reader logs a warning and stops at the node's end, so
 that a sole surviving node can still be read.
@@ -86,7 +86,7 @@ def logged_slot(slot: int, chosen: ChosenSlot) -> LoggedSlot:
 
 
 def skip_trimmed(read: Callable[[int], Iterator[Entry]], revision: int) -> Iterator[Entry]:
-    """Yield the entries that `read` returns from this revision on, or from the oldest entry if the log starts later.
+    """Yield the entries that `read` returns, starting at this revision, or at the oldest entry if that is later.
 
     Retention may trim the log at any time. Once an entry has been yielded, a trim raises TrimmedError rather than
     leaving a gap.
@@ -113,15 +113,15 @@ class _End:
         self._has_warned = False
 
     def note_progress(self) -> None:
-        """Postpone the next confirmation, because a node that delivers new entries is not partitioned.
+        """Postpone the next quorum read of the log's end, since a node that delivers new entries is not partitioned.
 
-        The first confirmation is never postponed.
+        The first quorum read is never postponed.
         """
         if self._due != -math.inf:
             self._due = time.monotonic() + _QUIET_SECONDS
 
     def confirm_if_due(self) -> bool:
-        """Ask a quorum for the end, unless that was done recently. Return whether a request was made."""
+        """Ask a quorum for the end of the log, unless that was done recently. Return whether a request was made."""
         if time.monotonic() < self._due:
             return False
         position = self._confirm()
@@ -153,7 +153,10 @@ class LogReader:
     def entries(
         self, from_revision: int | None, *, follow: bool, node: str, needs_quorum: bool, timeout: float
     ) -> Iterator[Entry]:
-        """Yield the entries from a revision, or from the oldest one if it is None. See Client.entries()."""
+        """Yield the entries starting at a revision, or at the oldest entry if the revision is None.
+
+        See Client.entries().
+        """
         read = partial(self._entries_from, follow=follow, node=node, needs_quorum=needs_quorum, timeout=timeout)
         if from_revision is not None:
             return read(from_revision)
@@ -202,7 +205,7 @@ class LogReader:
             seconds = max(budget.left, min(timeout, PAGE_SECONDS)) if is_behind else timeout
 
     def _await_revision(self, source: str, request: ReadLog, wanted: int, budget: TimeBudget) -> None:
-        """Wait briefly for a lagging node to get more entries, and switch to the leader if it does not.
+        """Wait briefly for a lagging node to get more entries. If the node gets none, switch to the leader.
 
         Raises NotDoneError once the budget is used up.
         """
@@ -221,7 +224,7 @@ class LogReader:
     def slots(
         self, from_slot: int, *, follow: bool, node: str, needs_quorum: bool, timeout: float
     ) -> Iterator[LoggedSlot]:
-        """Yield the contents of the slots from this one on, as Client.slots() does."""
+        """Yield the contents of the slots, starting at this slot, as Client.slots() does."""
         check_type("from_slot", from_slot, int)
         if not 0 <= from_slot < END_SLOT:
             raise RejectedError(f"the slot must be from 0 to {END_SLOT - 1}, found {from_slot}")
@@ -307,7 +310,7 @@ class LogReader:
         return end.position if node else max(end.position, self._reads.seen_revision + 1)
 
     def _end(self, request: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool) -> _End:
-        """Create the _End of a new read, in revisions or slots to match the request. No quorum is contacted yet."""
+        """Return the target position of a new read, in the request's unit (revisions or slots). This sends nothing."""
 
         def confirm() -> int | None:
             if node and not needs_quorum:
@@ -339,7 +342,7 @@ class LogReader:
         return page
 
     def _entries(self, group: str, revision: int, node: str, timeout: float) -> tuple[str, LogPage]:
-        """Return the responding node, and its page of the group's entries from this revision on."""
+        """Return the responding node, and a page of the group's entries starting at this revision."""
         check_type("node", node or "", str)
         # The response echoes the number, so a random number distinguishes it from responses to other requests.
         request = ReadLog(secrets.randbits(60), revision)
@@ -350,7 +353,7 @@ class LogReader:
         )
 
     def _slots(self, slot: int, node: str, timeout: float) -> tuple[str, SlotsPage]:
-        """Return the responding node, and its page of the log's slots from this one on."""
+        """Return the responding node, and a page of the log's slots starting at this slot."""
         check_type("node", node or "", str)
         request = ReadSlots(secrets.randbits(60), slot)
         return read_within(

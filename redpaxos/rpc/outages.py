@@ -1,4 +1,4 @@
-"""Retry a read that has no time limit through an outage, without hiding the outage or a replaced cluster."""
+"""Keep retrying a read that has no time limit, while still reporting an outage or a replaced cluster."""
 
 import logging
 from collections.abc import Callable
@@ -18,7 +18,7 @@ log = logging.getLogger("redpaxos")
 def read_within(thread: ClientThread, timeout: float | timedelta, read: Callable[[float], T]) -> T:
     """Return `read(seconds)`. If `timeout` is infinite, retry until the cluster responds, and warn once.
 
-    Raises NotDoneError when the client is closed, or when only a foreign cluster responds.
+    Raises NotDoneError when the client is closed, or when only a different cluster of the same name responds.
     """
     seconds = thread.seconds(timeout)
     if seconds < FOREVER_SECONDS:

@@ -161,8 +161,8 @@ class Reads:
 
         The leader is None unless the read needs it. The late response, if any, answers an earlier attempt.
 
-        The response to a search is queued behind everything that Redis has buffered for this client. A response that
-        was merely slow therefore arrives during the search, and is not requested twice.
+        The response to a search is queued behind everything that Redis has buffered for this client. If the response to
+        an earlier attempt was only slow, it therefore arrives during the search, and the read is not repeated.
         """
         late = None
 
@@ -210,7 +210,7 @@ class Reads:
         return None
 
     async def _wait_at(self, node: str, read: Read, deadline: float) -> Answer | None:
-        """Long-poll one node, and return its response. Reserve window space if the response exceeds the allowance."""
+        """Long-poll one node, and return its response. If the response is too large, reserve window space and retry."""
         loop = self._loop
         self._watch_count += 1
         try:
@@ -360,8 +360,8 @@ class Reads:
     async def _await_entry(self, node: str, group: str, question: ReadLog, until: float) -> Response | None:
         """Long-poll a node for an entry, or share the response to an identical request.
 
-        A long poll reserves no window space, because it can wait a long time. A new entry must therefore be sent only
-        once, however many callers follow the log.
+        A long poll reserves no window space, because it can wait a long time. The window therefore cannot limit these
+        responses, so the node must send a new entry only once, however many callers follow the log.
         """
         key = node, group, question.first_revision
         while (shared := self._log_waits.get(key)) is not None:
@@ -395,8 +395,8 @@ class Reads:
     async def _find_any(self, deadline: float, *, prefers_leader: bool = False) -> str:
         """Return the node for reads that need no leader, or an empty string if no node responds by the deadline.
 
-        A search selects the first node that responds. That node may lag far behind, which a leader never does, so a
-        caller whose read has failed sets `prefers_leader`.
+        A search selects the first node that responds. That node may lag far behind, whereas the leader never lags. A
+        caller whose read has failed therefore sets `prefers_leader`.
         """
         wanted = leads if prefers_leader else answers
         while not self._any_node and self._loop.now < deadline:
@@ -418,7 +418,7 @@ class Reads:
     def _answer_in(self, response: Response | None) -> Answer | None:
         """Extract the Answer from a response, if any.
 
-        Raises RejectedError if it says that no node can serve the query.
+        Raises RejectedError if the response says that no node can serve the query.
         """
         if response is None:
             return None

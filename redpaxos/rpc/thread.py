@@ -1,9 +1,9 @@
 """Run a client's engine on one thread, and accept work for the engine from anywhere.
 
 A caller only appends to the inbox and wakes that thread. It takes no lock, starts no thread, and cannot leave state
-half updated. post() is therefore safe in a signal handler, a finalizer or an exit handler, wherever these interrupt the
-program. In each loop iteration, the client's thread drains the inbox, runs the engine, and sleeps. A transport may run
-the iterations on its own thread instead, or on an event loop (transport/redis/on_loop.py).
+half updated. post() is therefore safe in a signal handler, a finalizer or an exit handler, at any point in the program.
+In each loop iteration, the client's thread drains the inbox, runs the engine, and sleeps. A transport may run the
+iterations on its own thread instead, or on an event loop (transport/redis/on_loop.py).
 """
 
 import atexit
@@ -151,7 +151,7 @@ class ClientThread:
         return self._timeout if timeout is CLIENT_TIMEOUT else checked_seconds("timeout", timeout)
 
     def why_silent(self) -> str:
-        """Explain a missing response; see Connection.why_silent()."""
+        """Explain why no response arrived; see Connection.why_silent()."""
         return self.engine.connection.why_silent()
 
     # ---- for callers -------------------------------------------------------------------------------------------------
@@ -265,7 +265,7 @@ class ClientThread:
             raise NotDoneError(CLOSED)
 
     def require_release(self, release: int, what: str, timeout: float, leaving: tuple[str, ...] = ()) -> None:
-        """Wait until the cluster runs as this release; see LeaderFinder.require_release()."""
+        """Wait until the cluster version reaches this release; see LeaderFinder.require_release()."""
         if self.engine.connection.release < release:
             self.run(self.engine.leaders.require_release, release, what, timeout, leaving)
 
@@ -368,7 +368,7 @@ class ClientThread:
                     reply.finish(error=NotDoneError(CLOSED))
 
     async def _close(self, closer: threading.Thread, confirms: bool) -> None:
-        """Wait for the leaders and holders to stop, and then close the sessions. `closer` requested the close."""
+        """Flush producers, stop campaigns and lock holders, and close the sessions. `closer` is the closing thread."""
         self.is_closing = True
         await self.engine.flush_producers(self._timeout)  # First, because the values may depend on a lock.
         await self.locks.prepare_close(closer)
@@ -431,7 +431,7 @@ def _prepare_exit(*, is_last: bool) -> None:
 
 
 def _run_on_all(work: Callable[[ClientThread], Work[None]], margin_seconds: float = 0.0) -> None:
-    """Run a coroutine on all clients concurrently, and wait for each up to its timeout plus the margin."""
+    """Run a coroutine on all clients concurrently. Wait for each client for its timeout plus `margin_seconds`."""
     tasks: dict[ClientThread, Reply[None]] = {thread: Reply() for thread in _open.copy() if not thread.is_forked}
     for thread, task in tasks.items():
         thread.start(task, work, thread)

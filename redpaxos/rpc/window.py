@@ -134,7 +134,10 @@ class Window:
             self.offer_soon()
 
     def enlarge(self, reservation: Reservation, answer_bytes: int) -> None:
-        """Replace a reservation with one that fits a response of this size, ahead of the flow's other requests."""
+        """Replace a reservation with one that fits a response of this size.
+
+        The new reservation goes to the front of the flow's queue.
+        """
         self.give_back(reservation, answer_bytes)
         reservation.min_bytes = answer_bytes * 5 // 4  # The response may grow meanwhile.
         queue = self._queue_up(reservation)
@@ -206,7 +209,7 @@ class Window:
 
 
 class _ReservationQueue:
-    """The queue of a flow of tasks. It exists only while some of its requests wait for space."""
+    """A flow whose requests come from tasks. It exists only while some of those requests wait for space."""
 
     def __init__(self, serve: Callable[[], bool]) -> None:
         self.reservations: OrderedDict[Reservation, None] = OrderedDict()

@@ -145,7 +145,7 @@ class SessionBacklog:
         return admitted
 
     def _first_estimate(self, machine: str) -> SizeEstimate:
-        """Return the response size estimate for a user's machine.
+        """Return the response size estimate for a custom state machine, creating it on first use.
 
         The estimate starts at 0, because otherwise a few slow calls would fill the window.
         """

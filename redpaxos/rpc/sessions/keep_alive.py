@@ -32,7 +32,7 @@ class KeepAliveTimer:
         return self._loop.now > max(self.renewed_at, self.confirmed_at) + SURE_PART * self._ttl
 
     def start(self) -> None:
-        """Call `on_due` once, after a third of the `ttl`. The response then has another third to arrive in time."""
+        """Call `on_due` once, after a third of the `ttl`. That leaves another third for the response to arrive."""
         cancel_timer(self._timer)
         seconds = max(self._ttl / 3, _MIN_INTERVAL_SECONDS)
         self._timer = self._loop.at(self._loop.now + seconds, self._on_due)

@@ -102,7 +102,7 @@ class ClientSession:
         """Return a lower bound on when this session was last renewed, or minus infinity if it has ended.
 
         The session lasts at least its `ttl` from that time. Any thread may call this. The time is read before the
-        session number, so the time never belongs to a later session.
+        session number is checked, so the result is never the renewal time of a later session.
         """
         renewed_at = self._keep_alive.renewed_at
         return renewed_at if session == self.number else -inf
@@ -142,7 +142,7 @@ class ClientSession:
             self._give_up(pending)
 
     def follow(self, leader: ProposerId) -> None:
-        """Switch to this leader and resend everything in flight, unless the session already uses it."""
+        """Switch to this leader and resend everything in flight. Do nothing if the leader is unchanged."""
         if leader == self._leader:
             return
         self._leader = leader
@@ -197,8 +197,8 @@ class ClientSession:
     def _confirm(self, leader: ProposerId) -> None:
         """Send a keep-alive to check whether the session survived a period of inactivity, such as a process pause.
 
-        The callers' operations wait for the response. If an operation were sent twice to an expired session, its
-        outcome would be unknown even though it was never executed.
+        The callers' operations are held back until the response arrives. If an operation were sent twice to an expired
+        session, its outcome would be unknown even though it was never executed.
         """
         backlog = self._backlog
         is_asking = any(pending.is_internal for pending in reversed(backlog.unanswered.values()))
@@ -268,7 +268,7 @@ class ClientSession:
             self._resending.start()
 
     def _renew_or_expire(self) -> None:
-        """Send a keep-alive if the session has ephemeral keys and no operation renews it.
+        """Send a keep-alive if the session has ephemeral keys and no operation is going to renew the session.
 
         Let an idle session expire.
         """
@@ -423,7 +423,10 @@ class ClientSession:
         self._ephemeral_keys.note_expiry()
 
     def _give_up(self, pending: PendingOperation) -> None:
-        """Fail an operation that has no response: as unknown if it has an open attempt, and otherwise as not done."""
+        """Fail an unanswered operation.
+
+        Its outcome is "unknown" if it has an open attempt, and otherwise "not done".
+        """
         if pending.number and not self._is_flush_due:  # Waiting operations may have been blocked by this one.
             self._is_flush_due = True
             self._loop.soon(self._flush)

@@ -1,8 +1,8 @@
 """Check the responses to appends, both to a client's SubmitAppend and on the JSON channels.
 
-facts.py records which appends the chosen slots rejected, and why. A response may report only such a rejection. It is
-matched to its request by attempt number or reply name. A response without a reply name carries only an id, and must be
-correct for some request with that id.
+facts.py records which appends the chosen slots rejected, and why. A response may report only such a rejection. Each
+response is matched to its request by attempt number or reply name. A response without a reply name carries only an id,
+and must be correct for some request with that id.
 """
 
 import re
@@ -92,7 +92,7 @@ class AppendChecker:
                 self._fail("outcomes", f"{who} tells {client} {render(outcome)} for {render(append)}: {problem}")
 
     def _wrong_outcome(self, append: Append | None, outcome: Outcome) -> str:
-        """Check a response. Return an error text, or an empty string. `append` is None for a plain Submit."""
+        """Check a response. Return an error message, or an empty string. `append` is None for a plain Submit."""
         is_refusal = outcome.kind is OutcomeKind.CONFLICT or outcome.reason == NO_PREDECESSOR
         if append is None:
             return "it has no condition that could fail" if is_refusal else ""
@@ -109,7 +109,7 @@ class AppendChecker:
         return ""
 
     def _wrong_refusal(self, append: Append, *refusals: Refusal) -> str:
-        """Return an error text, unless a chosen slot rejected an equivalent append for one of these reasons.
+        """Return an error message, unless a chosen slot rejected an equivalent append for one of these reasons.
 
         Appends are equivalent if they have the same id and conditions.
         """
@@ -171,7 +171,8 @@ class AppendChecker:
     def _wrong_final_rejection(self, append: Append, reason: str) -> str:
         """Check a rejection that is not due to a failed condition.
 
-        Either a trimmed entry must have the append's id, or the append is invalid and must not be in the log.
+        If the rejection names a trimmed entry, that entry must have the append's id. Any other rejection means that the
+        append is invalid, so the append must not be in the log.
         """
         if repeat := _TRIMMED_REPEAT.search(reason):
             revision = int(repeat[1])

@@ -132,7 +132,7 @@ class Group:
         return same == execution and revision <= self.first_revision
 
     def _is_trimmed_form(self, number: int, found: Batch) -> bool:
-        """Return whether a batch is the trimmed form of a slot's chosen batch. Trimming appends one action."""
+        """Return whether a batch is the trimmed form of a slot's chosen batch. That form has one extra action."""
         chosen = decode_batch(self.slots[number].value)
         if (found.ballot, found.timestamp) != (chosen.ballot, chosen.timestamp):
             return False

@@ -2,9 +2,9 @@
 
 An entry is identified by a *token*: its id, or its value if it has no id. All requests with the same id count as one
 proposal, which took effect between the first request and the first response. Each further response counts as a read of
-the entry's revision. A log read covers only the entries on its page, because a replica may lag. Two responses do count
-as a read of the log's length: an end of the log that a quorum has confirmed, and the last revision that a conflict
-reports.
+the entry's revision. A log read covers only the entries on its page, because a replica may lag. Two kinds of response
+do count as a read of the log's length: the end of the log as confirmed by a quorum, and the last revision that a
+conflict reports.
 
 Requests whose verb contains "door" are published on the JSON channel and receive no response.
 """

@@ -1,9 +1,9 @@
 """Track which copies of a store are stale, and detect quorums in which no member can notice a stale copy.
 
 A copy of a store is *behind* if it lacks a promise, vote or proposal that another copy has made. A member is a
-*witness* if its disk has recorded a write of that store, and the copy lacks that write. Safety is guaranteed unless a
-copy that is behind takes part in a quorum without a witness (docs/guarantees.md). This module uses only the disks, not
-the nodes' own conclusions.
+*witness* against a copy if the member's disk has recorded a write of that store which the copy lacks. Safety is
+guaranteed unless a copy that is behind takes part in a quorum that contains no witness (docs/guarantees.md). This
+module uses only the disks, not the nodes' own conclusions.
 
 A store records its own write positions (`Mark`) and those of other stores.
 """
@@ -136,7 +136,8 @@ class IncarnationTracker:
         """Return the acceptors whose responses count towards the quorum.
 
         A response counts if neither the acceptor's disk nor the proposer's was behind when the acceptor responded.
-        After a quorum without a witness, all responses count, because the nodes could not tell the copies apart.
+        Once a stale copy has taken part in a quorum with no witness, all responses count, because the nodes could not
+        tell the copies apart.
         """
         if self.is_unwitnessed:
             return names

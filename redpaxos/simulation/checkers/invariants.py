@@ -144,7 +144,7 @@ class Invariants:
             self.is_excused = self.incarnation_tracker.is_unwitnessed
 
     def _fail_now(self, invariant: str, text: str) -> None:
-        """Look up `fail` at call time, because a simulation replaces that method when all disks are wiped."""
+        """Call the current `fail` method, which a simulation replaces when all disks are wiped."""
         self.fail(invariant, text)
 
     @property
@@ -221,7 +221,7 @@ class Invariants:
                     pass
 
     def _remember(self, disk: Disk, record: PeerStore) -> None:
-        """Record that a disk has registered a peer's store, or has stored a membership. Both use `PeerStore`."""
+        """Record that a disk has registered a peer's store or stored a membership. Both are `PeerStore` records."""
         self._remembered.add((disk.key, record.store_id))
         # In the record of a membership, `store_id` holds the encoded members.
         if not record.store.startswith("/members/"):
@@ -262,7 +262,8 @@ class Invariants:
         """Record that the acceptor on this disk takes part in a quorum at this ballot.
 
         Only responses with an equal `query` count together, such as the votes for one slot and value. The incarnation
-        tracker uses them to find quorums without a witness, and to exclude the votes of copies that are behind.
+        tracker uses these records to find quorums without a witness, and to exclude the votes of copies that are
+        behind.
         """
         self.incarnation_tracker.answered(key, (group, ballot), query, self._quorums[self._numbers.get(key, 0)])
 
@@ -452,7 +453,7 @@ class Invariants:
         return node in self._quorums[max(self._quorums)].members
 
     def remembers(self, store_id: str, other: str) -> bool:
-        """Return whether this store has, or had, the id of another store on disk."""
+        """Return whether this store has ever recorded the id of the store `other` on disk."""
         return (store_id, other) in self._remembered
 
     def has_decided(self, group: str, number: int, ballot: Ballot, value: bytes) -> bool:
@@ -472,6 +473,6 @@ class Invariants:
 
 
 def place_of(error: BaseException) -> str:
-    """Return the file and line that raised an error, to append to a violation's text."""
+    """Return the file and line that raised an error, for use in a violation's message."""
     frames = extract_tb(error.__traceback__)
     return f" ({Path(frames[-1].filename).name}, line {frames[-1].lineno})" if frames else ""

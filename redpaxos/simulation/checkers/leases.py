@@ -41,7 +41,7 @@ class LeaseChecker:
                     self._sent_at.setdefault((action.session, number), self._now())
 
     def check_alive(self, result: Result) -> str:
-        """Check a result that reports the session as alive. Return an error text, or an empty string."""
+        """Check a result that reports the session as alive. Return an error message, or an empty string."""
         session = result.session
         numbers = range(result.number, result.number + len(result.bodies))
         sent_at = max((self._sent_at.get((session, number), -1.0) for number in numbers), default=-1.0)
@@ -59,7 +59,7 @@ class LeaseChecker:
         return ""
 
     def check_expired(self) -> str:
-        """Check the keys and sessions that have just expired. Return an error text, or an empty string.
+        """Check the keys and sessions that have just expired. Return an error message, or an empty string.
 
         This consumes the reference replica's lists of expired keys and sessions.
         """

@@ -121,7 +121,7 @@ def _is_among(record: RecordedRequest, answers: set[bytes]) -> bool:
 
 
 def wrong_execution(observed: list[RecordedRequest], reference: ReferenceReplica) -> Inconsistency | None:
-    """Check that no command was executed more often than sent, and that every result came from an execution.
+    """Check that no command was executed more often than it was sent, and that every result came from an execution.
 
     Return the first inconsistency, or None. Per-session checks would miss this, because a client may resend a command
     in a new session.
@@ -243,8 +243,8 @@ def _is_prefix(observed: Changed, expected: Changed) -> bool:
 def store_history(observed: list[RecordedRequest]) -> list[Operation]:
     """Return the operations on each key of the key-value store.
 
-    Keys that can change without a request are excluded. Keys with PREFIX expire with a session or a TTL. The claims on
-    JOB_KEYS are checked through sum_history() instead.
+    Keys that can change without a request are excluded. These are the keys that start with PREFIX, which expire with a
+    session or a TTL, and JOB_KEYS, whose claims are checked through sum_history() instead.
     """
     relevant = [
         record for record in observed if record.request.key == KEY_VALUE and record.request.verb in ("call", "ask")

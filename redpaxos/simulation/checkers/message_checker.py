@@ -120,7 +120,7 @@ class MessageChecker:
     def corrupt(self, channel: str, payload: bytes, drawn: float) -> bytes:
         """Return a corrupted payload that receivers must detect.
 
-        It is truncated or, if frames are signed, has a flipped bit.
+        The payload is truncated or, if frames are signed, has a flipped bit.
         """
         self._invariants.requests.appends.note_corrupted(payload)
         place = int(len(payload) * drawn)

@@ -45,7 +45,7 @@ def _attributes(owner: object) -> dict[str, object]:
 
 
 def _contents(value: Any, path: str, ancestors: tuple[int, ...]) -> Iterator[tuple[str, str]]:
-    """Yield the path and text of a value and of each nested value. For opaque objects, the text is the type."""
+    """Yield the path and string form of a value and of each nested value. An opaque object is shown as its type."""
     if type(value) is Unreadable:
         yield path, "unreadable"
         return

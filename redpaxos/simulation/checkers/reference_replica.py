@@ -1,7 +1,8 @@
 """Execute the chosen slots independently, to compute the state that every replica must have.
 
 This module shares no code with paxos/replica/sessions.py and paxos/replica/executor.py, which it checks. It does use
-the same state machines, so those are checked by the client histories instead.
+the same state machines, so it cannot find bugs in them. The state machines are checked through the client histories
+instead.
 """
 
 import math
@@ -126,7 +127,7 @@ class EphemeralKeys:
             self._writes[asked.key] = replace(write, session=session if asked.ephemeral else 0)
 
     def _check_release(self, asked: object, body: bytes, release: int, first_release: int) -> None:
-        """Check that a command is rejected if and only if the cluster is below the command's first release.
+        """Check that a command is rejected if and only if the cluster version is too old to support the command.
 
         A rejection because of a quota does not count as a rejection here.
         """
@@ -316,7 +317,7 @@ class ReferenceReplica:
     def _extend(self, session: int, *, is_late: bool) -> None:
         """Extend a session.
 
-        A late batch moves the deadline by at least 1, which invalidates any ExpireSession proposed earlier.
+        If the batch is late, the deadline moves by at least 1 ms, which invalidates any ExpireSession proposed earlier.
         """
         if (state := self._sessions.get(session)) is not None:
             state.ends_at = max(self._clock + state.expiry_milliseconds, state.ends_at + (1 if is_late else 0))
@@ -328,8 +329,8 @@ class ReferenceReplica:
 
         For a replicated class, `change` holds the changes that the call made on the leader.
 
-        Return an empty tuple if the operation was already executed or acknowledged, or if its session has ended. Also
-        do so if its change is stale or missing; the operation then stays pending.
+        Return an empty tuple if the operation was already executed or acknowledged, or if its session has ended. The
+        tuple is also empty if the operation's change is stale or missing. The operation then stays pending.
         """
         state = self._sessions.get(run.session)
         if state is None:

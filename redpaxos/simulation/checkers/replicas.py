@@ -67,7 +67,8 @@ class ReplicaChecker:
     def _has_own_old_state(self, node: str, replica: Replica) -> bool:
         """Return whether this node built its state by replaying old calls with a different version of the class.
 
-        Such a state can differ from the other replicas' until the conversion to stored changes replaces it.
+        Such a state can differ from the other replicas' until the class is converted from replaying calls to storing
+        their changes. The conversion replaces that state.
         """
         return node in self.changed_nodes and any(stored.has_old_state for stored in replica.executor.classes.values())
 

@@ -1,8 +1,8 @@
 """Check the runners of replicated classes after each job: the invariant "whole change".
 
-A *runner* executes the methods of a replicated class, and finds changes only in the entries that it saw a method use.
-This checker compares everything. A change that the runner has missed would not be in the log, and would be lost at the
-next failover.
+A *runner* executes the methods of a replicated class, and looks for changes only in the entries that a method accessed.
+This checker compares the whole object. A change that the runner has missed would not be in the log, and would be lost
+at the next failover.
 """
 
 import logging

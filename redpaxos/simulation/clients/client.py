@@ -117,7 +117,7 @@ class SimulatedClient:
         self._run_iteration()
 
     def cut_off_unless_protected(self) -> None:
-        """Drop all further messages from this client, unless its requests carry its cluster id.
+        """Drop all further messages from this client, unless its requests carry the cluster id.
 
         This is called before all disks are wiped. Without that id, the next cluster could not tell that the requests
         were meant for the previous one.
@@ -212,7 +212,7 @@ class SimulatedClient:
         )
 
     def _check_pauses(self, record: RecordedRequest, ask_count: int, seconds: float) -> None:
-        """Check that a request was not resent more often than its duration allows. Several callers can share an id."""
+        """Check that a request was not resent at too high a rate. Each caller with the same id raises the limit."""
         key = (group_of(record.request), record.request.id)
         with_same_id = (other for other in self.told if (group_of(other.request), other.request.id) == key)
         calls = (other for other in with_same_id if other.request.verb not in JSON_CHANNEL_VERBS)

@@ -59,7 +59,7 @@ class MembershipChanger:
             )
 
     def remove_member(self, name: str, members: Membership, proposers: Sequence[str], then: Callable[[], None]) -> None:
-        """Propose removing `name` until any node has a newer membership, and then call `then`."""
+        """Keep proposing the removal of `name` until some node has a newer membership, and then call `then`."""
         if any(node.membership.number > members.number for node in self._nodes.values()):
             then()
             return

@@ -35,7 +35,7 @@ class Step:
 
 @dataclass(frozen=True)
 class Linearizable:
-    """A positive verdict, with an order for each key. An unknown operation that is not in an order had no effect."""
+    """A positive verdict, with an order for each key. Unanswered operations that are left out had no effect."""
 
     orders: Mapping[str, tuple[Operation, ...]]
 
@@ -112,8 +112,9 @@ def check(operations: Iterable[Operation], model: Model[Any], step_budget: int =
 def _judge(model: Model[Any], part: list[Operation], step_budget: int) -> Ordered | Broken | OutOfSteps:
     """Search for an order of one key's operations.
 
-    Whenever the search makes no progress, check only the operations around the culprit. A contradiction among those is
-    found much sooner than by trying all orders of the earlier operations.
+    Whenever the search makes no progress, check only the operations around the culprit. The culprit is the operation
+    whose result fits no order so far. This local check finds a contradiction much sooner than trying all orders of the
+    earlier operations.
     """
     budget = Budget(step_budget)
     stall_steps = _STALL_STEPS

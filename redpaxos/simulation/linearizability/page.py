@@ -282,7 +282,7 @@ class _Drawing:
         return len(row_ends)
 
     def _track(self, client: str) -> str:
-        """Return a client's name as SVG, with a line above its track unless that is the first."""
+        """Return a client's name as SVG, with a separator line above every track but the first."""
         top = self._track_tops[client]
         line = top - _TRACK_GAP / 2 - 1
         rule = "" if line < _TOP else f'<path class="rule" d="M0 {line:.1f}H{self._right_edge + 16:.1f}"/>'
@@ -292,7 +292,7 @@ class _Drawing:
         )
 
     def _order(self) -> list[str]:
-        """Return the labels, and the line through the order with its dots and the cross of the culprit."""
+        """Return the SVG of the bar labels, the line and dots that mark the order, and the cross on the culprit."""
         bars = [next(bar for bar in self._bars if _is_same(bar.operation, operation)) for operation in self._ordered]
         points = [(x, bar.top + _DOT) for x, bar in zip(_instants(bars), bars, strict=True)]
         line = " ".join(f"{x:.1f},{y:.1f}" for x, y in points)
@@ -363,7 +363,7 @@ def _label(operation: Operation) -> str:
 
 
 def shorten(text: str, length: int) -> str:
-    """Return the text, cut to this length if it is longer."""
+    """Return the string, truncated to this length."""
     return text if len(text) <= length else text[: length - 1] + "…"
 
 

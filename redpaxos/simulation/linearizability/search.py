@@ -5,9 +5,10 @@ linearizability" (2017). The search walks through the responses in time order, a
 when a response requires it. A search node is a WalkPosition. Two paths that reach the same node have the same
 continuations, so only one is explored.
 
-Operations of unknown outcome have no response. These rules limit how often they are tried:
+An *unknown* operation got no response, so its outcome is unknown. These rules limit how often such operations are
+tried:
 - Equivalent operations, which the model cannot distinguish, are used in the order of their invocation.
-- Of two otherwise equal nodes, the one that has used only a subset of the other's unknown operations subsumes it.
+- Node A subsumes an otherwise equal node B if A has used a subset of the unknown operations that B has used.
 - If the model allows it, an unknown operation is placed only directly before a call that is otherwise impossible. The
   search then tries only the unknown operations that produce the value that this call needs.
 
@@ -81,7 +82,7 @@ class Response:
 
 
 class EquivalentCalls:
-    """Unknown operations that differ only in their invocation. They are used in the order of invocation."""
+    """Operations of unknown outcome that differ only in when they were invoked. They are used in that order."""
 
     def __init__(self, number: int) -> None:
         self.number = number
@@ -303,7 +304,7 @@ class Search:
         self._untried: list[Iterator[WalkPosition]] = [iter((start,))]
 
     def run(self, stall_steps: int = sys.maxsize) -> Ordered | Stuck | OutOfSteps:
-        """Search until there is a result, the budget is used up, or this many steps made no progress."""
+        """Search until there is a result, the budget is used up, or the given number of steps has made no progress."""
         moments = self._timeline.moments
         give_up_at = self._budget.left - stall_steps
         while self._untried:

@@ -1,8 +1,9 @@
 """Reduce a non-linearizable history to the few operations that contradict each other.
 
 Removing an operation can create a new contradiction, such as a read without its write. So only these are removed:
-- Operations after a moment. Operations that are running at that moment become unknown.
-- Operations before a moment, if the model can start in an unknown state. Again, running operations become unknown.
+- Operations after some point in time. The outcome of an operation in flight at that point becomes unknown.
+- Operations before some point in time, if the model can start in an unknown state. Again, the outcome of an operation
+  in flight becomes unknown.
 - Sets of operations that the model declares removable.
 
 Therefore, if the remainder is not linearizable, neither is the whole history. The method is delta debugging, with ever
@@ -113,7 +114,7 @@ def _until(time: int, operations: Sequence[Operation]) -> list[Operation]:
 
 
 def _since(time: int, operations: Sequence[Operation]) -> list[Operation]:
-    """Return the operations that ended at this time or later. Those that began earlier become unknown."""
+    """Return the operations that ended at or after this time. Those that began before it get an unknown outcome."""
     ongoing = [operation for operation in operations if operation.responded is None or operation.responded >= time]
     return [operation if operation.invoked >= time else _unended(operation) for operation in ongoing]
 

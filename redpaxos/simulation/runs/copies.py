@@ -31,7 +31,7 @@ _EMPTY_SECONDS = 0.2
 
 
 class Copies:
-    """Injects the faults COPIES, EMPTIED and SECOND_BOOTSTRAP."""
+    """Injects the faults that revert, clone or wipe disks, and the fault that bootstraps a second cluster."""
 
     def __init__(
         self,
@@ -159,8 +159,8 @@ class Copies:
     def _watch_first_start(self, fault: Fault, admitted: set[str]) -> None:
         """Wipe all disks again if a delayed frame of the previous cluster blocks the bootstrap.
 
-        The node's warning gives an operator the same advice. `admitted` collects the members that have been admitted so
-        far. A quorum of them bootstraps the cluster and invites the others.
+        A blocked node logs a warning that tells an operator to do the same. `admitted` collects the members that have
+        been admitted so far. A quorum of them bootstraps the cluster and invites the others.
         """
         quorum = self._cluster.quorum
         running = [self._nodes[name] for name in sorted(quorum.members) if self._nodes[name].is_up]

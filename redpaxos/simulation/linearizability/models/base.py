@@ -59,7 +59,7 @@ class Model(ABC, Generic[State]):
         """Raise HistoryError if this model does not support the operation."""
 
     def for_history(self, operations: Sequence[Operation]) -> Self:
-        """Return this model, specialized with information from the whole history of its key."""
+        """Return a version of this model that is specialized for the whole history of one key."""
         return self
 
     def midway(self) -> Self | None:
@@ -74,9 +74,9 @@ class Model(ABC, Generic[State]):
         return None
 
     def canonical(self, input: Input) -> tuple[object, ...]:
-        """Return the input without irrelevant details.
+        """Return the operation's input with irrelevant details removed.
 
-        Contract: unknown operations with the same canonical input are equivalent.
+        Contract: operations of unknown outcome are equivalent if they have the same canonical input.
         """
         return input
 
@@ -90,8 +90,8 @@ class Model(ABC, Generic[State]):
     def needs(self, input: Input, output: ObservedOutput) -> Hashable:
         """Return the value that shown() must return for this operation to be possible.
 
-        Contract: if the operation is impossible, another operation can enable it only if shows() returns this value for
-        that other operation.
+        Contract: if this operation is impossible in some state, only an operation for which shows() returns this value
+        can make it possible.
         """
         return ANYTHING
 
@@ -102,7 +102,7 @@ class Model(ABC, Generic[State]):
     def shown(self, state: State) -> Hashable:
         """Return the part of a state that operations depend on.
 
-        Contract: an operation is impossible in this state if needs() returns a different value for it.
+        Contract: an operation is impossible in this state if its needs() value differs from the value returned here.
         """
         return ANYTHING
 

@@ -267,9 +267,9 @@ def _mentions(input: Input, output: Output) -> Iterator[Scalar]:
 def _families(operations: Sequence[Operation]) -> list[frozenset[int]]:
     """Group the operations that write and read the same values into families.
 
-    Removing a family keeps an order valid: the key keeps its previous value instead, and no remaining operation can
-    observe the difference. This does not hold if an operation observed that the key did *not* have some value. In that
-    case, return no families.
+    A valid order stays valid if a whole family is removed: the key keeps its previous value instead, and no remaining
+    operation can observe the difference. This does not hold if an operation observed that the key did *not* have some
+    value. In that case, return no families.
     """
     reported = {revision for operation in operations for revision in _reported_revisions(operation)}
     # A trait is a value or a revision. The traits of one operation are joined, as in a union-find, so that any one of

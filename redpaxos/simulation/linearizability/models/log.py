@@ -1,10 +1,11 @@
 """An append-only log: a proposal gets the next revision, and an entry never changes.
 
     propose(value) → its revision, the first being 1
-    read(first, count) → the values from `first` on, fewer at the end of the log
+    read(first, count) → `count` values starting at `first`, or fewer at the end of the log
     length() → the last revision
 
-Revisions have no gaps. If a real log shares its numbers with others, record the rank of each entry.
+Revisions have no gaps. If a real log has gaps because it shares its numbering with other logs, record each entry's
+position instead of its number.
 
 The methods are explained in `Model`. The output UNKNOWN stands for an operation that got no response.
 """
