@@ -140,7 +140,7 @@ def read_variables() -> dict[str, Any]:
 
 
 def given_arguments(arguments: dict[str, Any]) -> dict[str, Any]:
-    """Return a function's arguments that are not None, under their current names."""
+    """Return a function's arguments that are not None, with aliases replaced by their canonical names."""
     try:
         return resolve_aliases({name: value for name, value in arguments.items() if value is not None})
     except ConfigurationError as error:
@@ -148,7 +148,7 @@ def given_arguments(arguments: dict[str, Any]) -> dict[str, Any]:
 
 
 def with_arguments(options: dict[str, Any], arguments: dict[str, Any]) -> dict[str, Any]:
-    """Return the options, overridden by a function's arguments.
+    """Return a copy of the options in which a function's arguments take precedence.
 
     None counts as omitted. Passing one source of credentials disables the other.
     """
@@ -173,7 +173,7 @@ def parsed_option(key: str, value: Any) -> Any:
 
 
 def secret_in(options: dict[str, Any]) -> Secret:
-    """Return the secret that the options give as bytes or as a file. If there is a second secret, return both."""
+    """Return the secret from the options, given as bytes or as a file. If there is a second secret, return both."""
     first = _key_in(options, "secret")
     second = _key_in(options, "second_secret")
     if second and not first:
@@ -340,7 +340,7 @@ def read_secret(file: str) -> bytes:
 
 
 def _with_underscores(where: str, table: dict[str, Any]) -> dict[str, Any]:
-    """Return the table with dashes in its keys replaced by underscores: `data-dir` becomes `data_dir`."""
+    """Copy the table, replacing dashes in its keys with underscores: `data-dir` becomes `data_dir`."""
     names = [key.replace("-", "_") for key in table]
     if twice := [name for name in names if names.count(name) > 1]:
         raise ConfigurationError(f"{where}{twice[0]} is set twice, once with a dash")
@@ -348,7 +348,7 @@ def _with_underscores(where: str, table: dict[str, Any]) -> dict[str, Any]:
 
 
 def _with_durations(where: str, table: dict[str, Any]) -> dict[str, Any]:
-    """Return the table with each duration, such as "5m", as a number in the unit of its key."""
+    """Copy the table, converting each duration, such as "5m", to a number in the unit that its key names."""
     numbers = {}
     for key, value in table.items():
         unit = _DURATION_UNITS.get(key.rpartition("_")[2])
@@ -361,7 +361,7 @@ def _with_durations(where: str, table: dict[str, Any]) -> dict[str, Any]:
 
 
 def _with_sizes(where: str, table: dict[str, Any]) -> dict[str, Any]:
-    """Return the table with each size, such as "64MiB", as a number of bytes."""
+    """Copy the table, converting each size, such as "64MiB", to a number of bytes."""
     numbers = {}
     for key, value in table.items():
         if key.endswith("_bytes") and isinstance(value, str):

@@ -8,11 +8,11 @@ from msgspec import Struct
 class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True):
     """A value that was chosen for the log or for a decree.
 
-    Requests with the same `id` count as one, and all get the same result. If only one of many callers is to win a
-    decree, each must call decide() without an id.
+    Requests with the same `id` count as one, and all get the same result. To get a single winner among many callers of
+    decide(), do not pass an id.
 
     - `json` is the text that was proposed, and `value` is read from it.
-    - `ballot` is the round and the node of the ballot at which it was proposed.
+    - `ballot` identifies the ballot (round and node) in which the value was proposed.
     - `revision` is its position in the log: 1, 2, 3 and so on.
     - `mine` is whether this request proposed the value. It is always False for a decision that was only read. Test
       `mine` to find the winner, because the decision itself is always truthy.

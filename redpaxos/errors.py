@@ -99,7 +99,7 @@ class TrimmedError(HistoryLostError):
 class ForgottenError(RejectedError):
     """The decree was decided, and then forgotten on purpose.
 
-    Its name is never decided again, and it is unknown whose value won.
+    The decree is never decided again, and there is no record of whose value won.
     """
 
 
@@ -125,7 +125,7 @@ class LockTimeoutError(NotDoneError, TimeoutError):
 
 
 class OtherClusterError(NotDoneError):
-    """Only another cluster with this name answers, such as one that was bootstrapped on wiped disks.
+    """A different cluster with the same name is the only one that answers, for example after disks were wiped.
 
     The client works again when its own cluster is back.
 
@@ -136,8 +136,8 @@ class OtherClusterError(NotDoneError):
 class OutcomeUnknownError(RedpaxosError):
     """The request may have been executed already, or may still be executed later.
 
-    Retry it with `request_id` as its `id` to find out; it is never executed twice. `request_id` is empty if the request
-    takes no id.
+    To learn the outcome, retry the request with `request_id` as its `id`. It is never executed twice. `request_id` is
+    empty if the request takes no id.
     """
 
     def __init__(self, message: str, request_id: str) -> None:

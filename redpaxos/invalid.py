@@ -28,8 +28,8 @@ _LIMITS = {"gt": "above {}", "ge": "from {} on", "le": "up to {}", "max_length":
 def why_invalid(name: str, value: Any, kind: Any, *, strict: bool = True) -> str:
     """Return the first reason why the value is not of this type, or an empty string if it is.
 
-    A reason reads like "members[1] must be text, found 2". A mapping may stand for a struct that is not encoded as an
-    array.
+    A reason reads like "members[1] must be text, found 2". A mapping is accepted in place of a struct, unless the
+    struct is encoded as an array.
     """
     options = _options(kind)
     for option in options:

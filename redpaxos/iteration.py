@@ -136,7 +136,8 @@ def _wait_unless_stopped(
 def _is_called_by_iteration() -> bool:
     """Return whether the call stack up to the nearest `next()` contains only redpaxos frames.
 
-    A signal handler or finalizer runs inside the `next()` that it interrupts, and a stop must not abort its calls.
+    A signal handler or finalizer runs inside the `next()` that it interrupts, and stopping the iteration must not abort
+    the calls that the handler or finalizer makes.
     """
     frame = inspect.currentframe()
     while frame is not None and frame.f_globals.get("__name__", "").startswith("redpaxos."):

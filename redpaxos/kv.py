@@ -211,11 +211,11 @@ class KeyValueStore(AdvisesOnNames, Described):
 
         With `previous`, the result also includes the key's previous item.
 
-        An `ephemeral` key is removed when the client that wrote it last is closed, or has been silent for a minute;
-        `client.on_ephemeral_lost` reports that.
+        An `ephemeral` key belongs to the client that last wrote it. The key is removed when that client is closed, or
+        when the cluster has not heard from the client for a minute. `client.on_ephemeral_lost` reports the loss.
 
-        With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces the key's TTL, or
-        clears it, unless it has `keep_ttl`. Each election can delay the expiry by up to a tenth of the TTL or a second,
+        With `ttl` the key is removed after that many seconds, and never earlier. Each write replaces or clears the
+        key's TTL, unless `keep_ttl` is set. Each election can delay the expiry by up to a tenth of the TTL or a second,
         whichever is more, but never by more than a minute.
         """
         command = Put(checked_key(key), checked_value(value), previous, ephemeral)
@@ -226,7 +226,7 @@ class KeyValueStore(AdvisesOnNames, Described):
     def delete(self, key: str, *, previous: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT) -> Deleted:
         """Remove a key.
 
-        `count` of the result is 0 if it did not exist. With `previous`, the result also includes the deleted item.
+        The result's `count` is 0 if the key did not exist. With `previous`, the result also includes the deleted item.
         """
         return expect(self.call(Delete(checked_key(key), previous=previous), timeout), Deleted)
 
@@ -334,7 +334,7 @@ class KeyValueStore(AdvisesOnNames, Described):
     def keep_alive(self, *, timeout: float) -> "Future[None]":
         """Send a keep-alive for this client's session.
 
-        Its ephemeral keys then live for their full TTL, counted from this call.
+        The session's ephemeral keys then live for their full TTL, counted from this call.
         """
         self.session.await_room(timeout)
         reply = InterruptibleFuture[None]()
@@ -344,7 +344,7 @@ class KeyValueStore(AdvisesOnNames, Described):
 
     @property
     def is_closed(self) -> bool:
-        """Return whether the client is closed, which also ends its ephemeral keys."""
+        """Return whether the client is closed, in which case its ephemeral keys are removed."""
         return self.session.thread.is_closed
 
     @property
@@ -383,7 +383,10 @@ class KeyValueStore(AdvisesOnNames, Described):
         return self._time_left(key, timeout).ttl
 
     def _time_left(self, key: str, timeout: float | timedelta) -> TimeLeft:
-        """Read a key's item and remaining TTL at the leader, which alone knows the log's clock between slots."""
+        """Read a key's item and remaining TTL from the leader.
+
+        TTLs are measured by the log's clock. Only the leader knows how far that clock has advanced since the last slot.
+        """
         question = GetTtl(checked_key(key))
         seconds = self._await_release(traits_of(question).feature, self.seconds(timeout))
         return expect(self._ask(question, "linearizable", "", seconds), TimeLeft)
@@ -460,7 +463,7 @@ class KeyValueStore(AdvisesOnNames, Described):
         - Any thread can end it by calling the iterator's `stop()`. It might then end between two changes of one
           revision.
 
-        Raises HistoryLostError if changes that it may have missed are no longer kept. Raises NotDoneError if the
+        Raises HistoryLostError if the watch may have missed changes that are no longer kept. Raises NotDoneError if the
         timeout expires and the cluster does not answer. That error can come up to three seconds after the timeout.
         After any exception, including Ctrl-C, each further `next()` raises RejectedError.
         """

@@ -1,4 +1,4 @@
-"""Call a custom replicated state machine. A plain class is called through a proxy, which has its methods::
+"""Call a custom replicated state machine. A plain class is called through a proxy with the same methods::
 
     # The nodes run with machines={"account": Account}.
     account = client.machine("account").proxy(Account)
@@ -22,37 +22,38 @@ or attrs object in a field.
 - Write `self.__class__`, not `type(self)`, which may be a subclass that tracks field access.
 - A node refuses a class with a missing annotation, and names the field or method.
 - Loading a row runs `__post_init__` only to derive attributes that are not stored. Stored values always win.
-- Annotate a memo table as `ClassVar`, and also a queue that another thread uses. Without the annotation, it is compared
-  after each call, and a change causes a warning or a rejection. Once a table has caused a warning and has over 1,000
-  items, only its size is compared. The warning stays in `status` until the node restarts.
-- A call that only adds entries to such a dict and returns None is run again, and is rejected unless it then writes
-  nothing and returns None. A method that passes this check is not repeated for that dict until the node restarts.
-- An upper-case table of over 100 items is compared whole after a call that does more than look things up in it, such as
-  passing it to your own function. Annotate a constant as `ClassVar` to save that time.
-- All entries of a dict are compared after `values()` or `items()`. Any other field is compared whole, even after one
+- Annotate a memo table as `ClassVar`, and also a queue that another thread uses. Without the annotation, the attribute
+  is checked for changes after each call, and a change causes a warning or a rejection. Once a table has caused a
+  warning and has over 1,000 items, only its size is compared. The warning stays in `status` until the node restarts.
+- If a call only adds entries to an unannotated memo table and returns None, it is run again. The call is rejected
+  unless the second run writes nothing and returns None. A method that passes this check is not repeated for that dict
+  until the node restarts.
+- A table with an upper-case name and over 100 items is compared in full after any call that uses it for more than
+  lookups, for example by passing it to your own function. Annotate a constant as `ClassVar` to save that time.
+- All entries of a dict are compared after `values()` or `items()`. Any other field is compared in full, even after one
   `append()`.
 
 **Schema changes**
 
-- The leader's version supplies default arguments.
+- Default arguments come from the version of the class that the leader runs.
 - A new row attribute with a factory, such as `uuid4`, is stored by the first write that uses the row. Until then, reads
   that depend on it are rejected.
 - A new `NotRequired` key of a `TypedDict` is missing from existing values, and is kept after a rollback.
 - A new item of a `NamedTuple` or an `array_like` Struct gets its default. After a rollback, values that have it are
   unreadable.
-- An immutable `Final` literal always takes its value from the current code. Other `Final` or upper-case literals do so
-  until a method changes them. Literals may use operators, comprehensions, pure built-ins, `math`, `Decimal`, dates,
-  enums, rows without `__post_init__`, and names of other literals, including imported ones. Any other value is stored.
-  Without the source file, only None, booleans, enum members, integers below 100,000 and sequences or sets of these
-  count as literals.
+- An immutable `Final` literal always takes its value from the current code. Other `Final` or upper-case literals follow
+  the code until a method changes them. Literals may use operators, comprehensions, pure built-ins, `math`, `Decimal`,
+  dates, enums, rows without `__post_init__`, and names of other literals, including imported ones. Any other value is
+  stored. Without the source file, only None, booleans, enum members, integers below 100,000 and sequences or sets of
+  these count as literals.
 - A row may have stored attributes that the current code does not declare. They are kept in a copy made by `replace()`,
   `evolve()`, `copy()` or `deepcopy()`. While such attributes are stored, calls run under `sys.setprofile()`, which is
   slower, and `msgspec.structs.replace` is rebound to an equivalent Python function.
 - In a field that is a dict, list or set, an unreadable row does not affect the other rows. In any other field, it makes
   the whole field unreadable. A field whose rows are all unreadable is also unreadable as a whole.
-- A node that cannot import the class, or refuses it, starts only if it has stored changes of the class. Keys and locks
-  keep working. If no node can run the class, its calls are rejected. A standby worker notices the error only when it
-  takes over. A node that cannot load a low-level state machine never starts.
+- A node that cannot import the class, or refuses it, starts only if the node has already stored changes made by the
+  class. Keys and locks keep working. If no node can run the class, its calls are rejected. A standby worker notices the
+  error only when it takes over. A node that cannot load a low-level state machine never starts.
 """
 
 import logging
@@ -159,7 +160,7 @@ class MachineClient(Described):
 
         - An argument or result cannot be sent without loss.
         - A change cannot be stored, or a `@read` method changes a field.
-        - The leader's version lacks the method, an argument, or a non-default attribute of an argument.
+        - The leader's version of the class lacks the method, an argument, or a non-default attribute of an argument.
         """
 
         def call(method: Method, command: bytes) -> bytes:
@@ -276,8 +277,8 @@ class _Caller:
     def _encoded_result(self, method: Method, encoded: bytes) -> bytes:
         """Extract the encoded result from a response. Raises RejectedError if the response has no result.
 
-        Raises CommandRaisedError instead if a command raised, because its changes are kept. If the method raised, the
-        error is also an instance of the exception's class.
+        Raises CommandRaisedError instead if a command raised, because the command did run and its changes are kept. If
+        the method raised, the error is also an instance of the exception's class.
         """
         # The fallback if the bytes cannot be decoded.
         answer: Answer = NoResult("the state machine with this name is not a replicated class")

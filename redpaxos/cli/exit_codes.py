@@ -1,4 +1,4 @@
-"""Translate the library's exceptions into exit codes, each with one line on standard error.
+"""Translate each library exception into an exit code and a one-line message on standard error.
 
 A command selects its exit code by the exception that it raises.
 """
@@ -69,7 +69,8 @@ class OneLineGroup(click.Group):
     ) -> tuple[str | None, click.Command | None, list[str]]:
         """Find the command.
 
-        For an unknown name, suggest a subcommand of that name, or the equivalent of an etcdctl command of that name.
+        For an unknown name, suggest a nested subcommand with that name. If the name is an etcdctl command, suggest the
+        redpaxos equivalent.
         """
         try:
             return super().resolve_command(ctx, args)
@@ -107,7 +108,7 @@ class OneLineGroup(click.Group):
 
 
 def exit_code_of(error: Exception) -> ExitCode | None:
-    """Return the exit code for a library exception. Any other exception is a bug, and the result is None."""
+    """Return the exit code for a library exception. Return None for any other exception, which indicates a bug."""
     from redpaxos.actors.storage.base import StorageError
     from redpaxos.errors import (
         LockLostError,

@@ -117,9 +117,9 @@ def _json_in(content: bytes) -> Any:
 def _is_wrapped_json(text: str) -> bool:
     """Return whether JSON follows a comment or a code fence.
 
-    A bracket is not enough, because Markdown and TOML can have one there too. One of three things must follow: the
-    first key of an object, a complete JSON value with only comments or fences after it, or the first million characters
-    of a JSON value.
+    An opening bracket does not prove that, because Markdown and TOML can also have a bracket after a comment. The
+    comment or fence must be followed by one of three things: the first key of an object, a complete JSON value with
+    only comments or fences after it, or the first million characters of a JSON value.
     """
     wrapping = _WRAPPING.match(text)
     start = wrapping.end() if wrapping else 0

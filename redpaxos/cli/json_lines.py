@@ -21,7 +21,7 @@ class LineError(Exception):
 
 
 def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
-    """Yield the number and the JSON text of each line that is not blank. Raises LineError."""
+    """Yield the line number and the JSON text of each non-blank line. Raises LineError."""
     buffered: Any = stream if isinstance(stream, io.BufferedReader) else io.BufferedReader(stream)
     text = None
     number = 1

@@ -59,7 +59,7 @@ def import_lines(
 ) -> int:
     """Append the file's lines, print a summary, and return the exit code.
 
-    Lines that an earlier run with the same id has appended are skipped.
+    Skip any line that was already appended by an earlier run with the same id.
     """
     if import_id is not None and len(import_id) > ID_CHARACTERS:
         raise click.BadParameter(f"with --lines it has at most {ID_CHARACTERS} characters", param_hint="--id")
@@ -115,7 +115,11 @@ def _checked_count(file: BinaryIO) -> int:
 
 
 def _id_of_file(path: str) -> str:
-    """Return the file's name as the id. A content-based id would hide a change and import all lines again."""
+    """Return the import's id, which is based on the file's name.
+
+    An id based on the contents would change when the file is edited. The edit would then go undetected, and all lines
+    would be imported again.
+    """
     name = Path(path).resolve().name
     is_valid_id = name.isprintable() and len(name) <= ID_CHARACTERS
     return name if is_valid_id else hashlib.sha256(os.fsencode(name)).hexdigest()

@@ -73,9 +73,9 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
             self.handleError(record)
 
     def _write_or_count(self, record: logging.LogRecord) -> None:
-        """Count a record that repeats a recent warning.
+        """Write a record, or only count it if it repeats a recent warning.
 
-        Write any other record, and start a burst if it is a warning.
+        Writing a warning starts a burst, during which its repetitions are counted.
         """
         text = _CLIENT_NAME.sub("", record.getMessage())
         if text in self._bursts:

@@ -140,7 +140,7 @@ class Text(click.types.StringParamType):
 
 
 class Name(Text):
-    """A name that all its users must spell identically, such as a lock name."""
+    """A name that must be identical in every client, such as a lock name."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """Return the name, or fail if it has a byte order mark or a Windows line ending."""
@@ -158,7 +158,7 @@ class Urls(click.types.StringParamType):
     """The URLs of servers."""
 
     def split_envvar_value(self, rv: str) -> list[str]:
-        """Return the variable unsplit. The transport splits it, since a URL may also contain a space."""
+        """Return the value unsplit, because a URL may contain a space. The transport splits the value later."""
         return [rv]
 
 
@@ -248,7 +248,7 @@ def env_option(*names: str, **attributes: Any) -> Callable[[Command], Command]:
 
 
 def with_cluster(command: Command) -> Command:
-    """Add the options that name a cluster; the command gets them as one argument `cluster`."""
+    """Add the options that identify a cluster. The command receives them as a single `cluster` argument."""
 
     @env_option("--cluster", "cluster_name", required=True, metavar="NAME", help="Name of the cluster.")
     @env_option(
@@ -376,7 +376,7 @@ def log_level_option(default: str | None = "info") -> Callable[[Command], Comman
 
 
 def with_client_log(command: Command) -> Command:
-    """Add --log-level to a long-running client command. Without it, the command prints only plain warnings."""
+    """Add --log-level to a long-running client command. By default, the command prints only plain warnings."""
 
     @log_level_option(default=None)
     @functools.wraps(command)

@@ -53,7 +53,7 @@ def print_raw(value: bytes, *, ends_line: bool) -> None:
 
 
 def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
-    """Print the outcome of `propose` or `decide`. As JSON it has the keys of the `chosen` channel, and `mine`."""
+    """Print the outcome of `propose` or `decide`. The JSON form has the keys of a `chosen` message, plus `mine`."""
     from msgspec import Raw
 
     from redpaxos.paxos.groups import decree_name
@@ -78,7 +78,7 @@ def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
 
 
 def print_entry(group: str, entry: "Entry", *, as_json: bool) -> None:
-    """Print one entry of the log. As JSON it is the same text as on the `chosen` channel."""
+    """Print one entry of the log. The JSON form is identical to the message on the `chosen` channel."""
     from redpaxos.paxos.published.channels import chosen_text
 
     if as_json:
@@ -96,7 +96,7 @@ def numbered(number: int) -> Part:
 
 
 def print_value(beginning: Part, value: str, notes: str) -> None:
-    """Print a user's value in bold, and dim notes after it."""
+    """Print a user's value in bold, followed by dimmed notes."""
     print_line(beginning, (value, "bold"), "  ", (notes, "dim"))
 
 

@@ -1,6 +1,7 @@
 """Write standard output and standard error on background threads, so that a slow reader blocks nothing else.
 
-A log service may be down, or a terminal may be suspended. A node must still vote, and `lock run` must keep its lock.
+A write can block if a log service is down or a terminal is suspended. Even then, a node must keep voting, and
+`lock run` must keep its lock.
 """
 
 import atexit

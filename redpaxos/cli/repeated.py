@@ -36,7 +36,7 @@ class CheckedCommand(click.Command):
         return rest
 
     def _overridden_options(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Return the long names of the single-value options that have different values in these arguments."""
+        """Return the long names of the single-value options that are repeated with different values."""
         # The parser keeps every value only for options with `multiple`, so parse again with copies that have it.
         parameters = [copy(parameter) for parameter in self.params]
         options = [parameter for parameter in parameters if isinstance(parameter, click.Option)]
@@ -48,11 +48,13 @@ class CheckedCommand(click.Command):
 
 
 def split_names(context: click.Context, parameter: click.Parameter, value: tuple[str, ...]) -> tuple[str, ...]:
-    """Split each comma-separated list of names and join the lists, unless the last one overrides the others.
+    """Parse a repeatable option whose values are comma-separated lists of names.
 
-    The last list overrides the others if it shares a name with each of them. Scripts override an option by appending
-    it, and such a list usually repeats a name. Lists that are meant to be joined have distinct names. A duplicate
-    within one list is probably a typo, so it is kept and rejected later.
+    The lists are joined, unless the last list shares a name with every earlier list. In that case only the last list is
+    used. The reason is that scripts override an option by appending it, and an overriding list usually repeats a name.
+    Lists that are meant to be joined have distinct names.
+
+    A duplicate within one list is probably a typo, so it is kept here and rejected later.
     """
     lists = [[name.strip() for name in text.split(",")] for text in value]
     names: list[str] = []

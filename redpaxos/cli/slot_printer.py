@@ -23,7 +23,10 @@ from redpaxos.rpc.log_reader import LoggedCommand, LoggedSlot
 
 
 class SlotPrinter:
-    """Prints slots in order. It shows the number of a new session only if it has seen every earlier session open."""
+    """Prints slots in order.
+
+    A new session's number is shown only if the printer has seen every earlier session being opened.
+    """
 
     def __init__(self, first_slot: int, *, as_json: bool) -> None:
         self._as_json = as_json
@@ -108,7 +111,7 @@ def _operations(operations: Operations) -> Iterator[dict[str, Any]]:
 
 
 def _text(record: dict[str, Any]) -> tuple[str, list[str]]:
-    """Return the text of a record, and notes about it."""
+    """Format a record, and return the text and any notes to print after it."""
     match record:
         case {"kind": "noop"}:
             return "noop", []

@@ -72,7 +72,7 @@ def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableTy
 
 
 def _table(found: dict[str, Any], *, is_small: bool) -> Table:
-    """Draw one table of the overview. On a small screen, truncate it to leave room for the locks, which come last."""
+    """Draw one table of the overview. On a small screen, truncate it to leave room for the final table of locks."""
     places = [place for place, column in enumerate(found["columns"]) if not (is_small and column in _WIDE_COLUMNS)]
     table = Table(*(found["columns"][place] for place in places), box=None, pad_edge=False, header_style="dim")
     is_of_leader_changes = "why" in found["columns"]

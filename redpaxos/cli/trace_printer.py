@@ -98,7 +98,7 @@ def _selected(
 
 
 def _print_diagrams(events: Iterator[ProtocolEvent | None], decoder: EventDecoder) -> None:
-    """Collect events, and print a sequence diagram when it is full, at a pause, and at the end.
+    """Collect events into sequence diagrams. Print a diagram when it is full, or when the events pause or end.
 
     A None in place of an event only triggers the check for a pause.
     """

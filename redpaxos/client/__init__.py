@@ -64,7 +64,7 @@ class Client(Described):
     - A call without its own `timeout` uses the client's.
     - The client owns `transport`, and closes it. With `node`, the client proposes only to that node and reads the log
       only from that node.
-    - Once the client and its `kv`, locks and machines are all unreferenced, the client is closed with a
+    - Once nothing refers to the client or to its `kv`, locks or machines, the client is closed with a
       ResourceWarning.
     """
 
@@ -115,8 +115,8 @@ class Client(Described):
     def close(self) -> None:
         """Close the client and its transport; idempotent. Any thread, signal handler or finalizer may call this.
 
-        - It first flushes producers and stops the client's leaders, and waits a limited time for them and for unlocks
-          in flight. If an exception interrupts the caller, closing continues in that order.
+        - It first flushes the producers and stops the leaders. It waits a limited time for both, and for any unlocks in
+          flight. If an exception interrupts the caller, closing continues in that order.
         - If the client holds locks or ephemeral keys, it then waits up to 5 seconds, or its `timeout` if that is less,
           for the cluster to confirm their release. If no confirmation arrives, it logs a warning, and the locks and
           keys expire with their TTL.
@@ -126,7 +126,7 @@ class Client(Described):
         self._thread.close()
 
     def _store(self, ttl: float | timedelta) -> KeyValueStore:
-        """Return the key-value store, with the session whose ephemeral keys last for `ttl` seconds."""
+        """Return a view of the key-value store that uses the session with this `ttl`."""
         ttl = to_seconds(ttl)
         return KeyValueStore(SessionHandle(self._thread, ttl), self._query_client)
 
@@ -135,25 +135,25 @@ class Client(Described):
 
     @property
     def kv(self) -> KeyValueStore:
-        """Return the replicated key-value store, for which all threads share one session."""
+        """Return the replicated key-value store. All threads share one session."""
         return self._kv
 
     @property
     def ephemeral_lost(self) -> Event:
-        """Return an event that is set when this client learns that its ephemeral keys are gone, or is closed.
+        """Return an event that is set when this client is closed or learns that its ephemeral keys are gone.
 
         Unlike `Lock.lost`, the event is set after the loss, once the cluster is reachable again. The first ephemeral
-        write after a loss replaces it with a new event. If you write several keys, get the event before you write them.
+        write after a loss creates a new event. If you write several keys, get the event before you write them.
         """
         event = Event()
         event.future = self._ephemeral_keys.lost
         return event
 
     def on_ephemeral_lost(self, callback: Callable[[], object]) -> Callable[[], None]:
-        """Call `callback()` each time that this client learns that its ephemeral keys are gone.
+        """Call `callback()` each time this client learns that its ephemeral keys are gone.
 
         The callback runs on its own thread, and may write the keys again. Its exceptions are logged. Closing the client
-        does not call it. Returns a function that removes the callback.
+        does not trigger the callback. Returns a function that removes the callback.
         """
         self._thread.check_process()
         return add_callback(self._ephemeral_keys, callback)
@@ -165,8 +165,8 @@ class Client(Described):
         """Return the lock with this name, without acquiring it.
 
         - `holder` is what others see as the lock's holder, by default HOST:PID.
-        - The lock is lost when the client is closed, or when the cluster has not heard from it for `ttl` seconds (at
-          most 86,400).
+        - The lock is lost when the client is closed, or when the cluster has not heard from the client for `ttl`
+          seconds (at most 86,400).
         - Locks with the same `ttl` share a session. The first lock with a different `ttl` opens a new session, which
           costs a round trip.
         - `wait`, `blocking`, `blocking_timeout`, `on_lost`, `reentrant` and `confirm_release` are described in
@@ -207,7 +207,7 @@ class Client(Described):
         return Leader(self._store(ttl), name, work, holder).start()
 
     def observe(self, name: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iteration[Claim | None]:
-        """Yield the claim that holds the lock or leads the election `name`, or None while there is no such claim.
+        """Yield the claim of the current holder of the lock or election `name`, or None while there is no holder.
 
         The current claim comes first, and then each change. Raises NotDoneError if the first answer does not arrive
         within `timeout` seconds, or if the client is closed. After the first answer, the iterator survives any outage.
@@ -242,9 +242,9 @@ class Client(Described):
     def read_write_lock(
         self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0, **options: Unpack[LockOptions]
     ) -> ReadWriteLock:
-        """Return the lock with this name for many readers or one writer.
+        """Return the read-write lock with this name, which admits many readers or one writer.
 
-        The arguments are those of lock(), and apply to both sides.
+        The arguments are those of lock(), and apply to both readers and writers.
         """
         return ReadWriteLock(self._store(ttl), name, holder, **options)
 
@@ -252,7 +252,7 @@ class Client(Described):
     def queue(self, name: str, *, ttl: float | timedelta = 10.0) -> Queue:
         """Return the queue with this name.
 
-        Claimed items return to the queue if this client is silent for `ttl` seconds.
+        Claimed items return to the queue if the cluster does not hear from this client for `ttl` seconds.
         """
         return Queue(self._store(ttl), name)
 
@@ -268,7 +268,7 @@ class Client(Described):
     def barrier(self, name: str, parties: int, *, ttl: float | timedelta = 10.0) -> Barrier:
         """Return the barrier with this name for `parties` callers.
 
-        A caller that is silent for `ttl` seconds stops counting.
+        A caller no longer counts toward `parties` if the cluster does not hear from it for `ttl` seconds.
         """
         return Barrier(self._store(ttl), name, parties)
 
@@ -276,7 +276,7 @@ class Client(Described):
     def party(self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0) -> Party:
         """Return the party with this name, without joining it.
 
-        `holder` is what the others see of this member, by default HOST:PID.
+        `holder` is the name that other members see for this member, by default HOST:PID.
         """
         return Party(self._store(ttl), name, holder)
 
@@ -293,8 +293,8 @@ class Client(Described):
         """Append a JSON value to the log, and return its entry.
 
         With an `id`, the value is appended only once, however often it is proposed. With `if_last_revision`, it is
-        appended only if the log's last entry has that revision; 0 means that the log has never had an entry. A retry
-        with the id of a call that succeeded returns the same entry, and no conflict.
+        appended only if the log's last entry has that revision; 0 means that the log has never had an entry. Retrying a
+        successful call with the same id returns the same entry instead of raising ConflictError.
 
         Raises
 
@@ -342,11 +342,11 @@ class Client(Described):
         if_last_revision: int | None = None,
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Producer:
-        """Return a producer, which appends many values in order without waiting for each. Use it in a `with`.
+        """Return a producer, which appends many values in order without waiting for each one. Use it in a `with`.
 
         - With the `id` of an earlier producer, it resumes that producer's work. Send the same values again from the
           beginning, and only the missing ones are appended. A value that differs fails with IdUsedError. This works
-          while the nodes remember the ids, which is `duplicate_window_days` at least.
+          while the nodes remember the ids, which they do for at least `duplicate_window_days`.
         - With `if_last_revision`, its values must follow that revision with no other entry between them. Otherwise it
           fails with ConflictError.
         - It fails when a batch is not committed within `timeout` seconds. With `math.inf` it survives any outage.
@@ -392,9 +392,9 @@ class Client(Described):
         needs_quorum: bool = False,
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Iterator[Decision]:
-        """Yield the log from a revision on, in order, without gaps or duplicates.
+        """Yield the log's entries starting at a revision, in order, without gaps or duplicates.
 
-        - It yields every value that was chosen before the reading began, because a quorum confirms the end.
+        - It yields every value that was chosen before the reading began, because a quorum confirms where the log ends.
         - If no quorum confirms the end within `timeout` seconds (at most 10), it yields what one node has, and logs a
           warning. With `needs_quorum` it raises NotDoneError instead of the warning.
         - With `follow`, it waits for further entries, until any thread calls the iterator's `stop()`. With
@@ -457,10 +457,10 @@ class Client(Described):
         return self._log_reader.end_slot(node=node, needs_quorum=needs_quorum, timeout=self._thread.seconds(timeout))
 
     def learned(self, name: str, *, timeout: float | timedelta = 0.0) -> Decision | None:
-        """Return the value of a decree as one learner knows it, or None if it learns none within `timeout` seconds.
+        """Ask one learner for a decree's value. Return None if the learner has no value within `timeout` seconds.
 
-        This asks no quorum, so it can return None even though the decree has a value. Raises NotDoneError if no node
-        answers.
+        This does not consult a quorum, so it can return None even though the decree has a value. Raises NotDoneError if
+        no node answers.
         """
         entry = self._log_reader.learned(checked(check_decree, name), to_seconds(timeout))
         return to_decision(entry, mine=False) if entry is not None else None
@@ -481,7 +481,7 @@ class Client(Described):
     def transfer_lead(self, node: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Make a node the leader of the log, and return once it leads.
 
-        Raises RejectedError if the node can never lead, NotDoneError if the current leader stays, and
+        Raises RejectedError if the node can never lead, NotDoneError if leadership stays with the current leader, and
         OutcomeUnknownError if the node may still take over.
         """
         try:
@@ -515,10 +515,10 @@ class Client(Described):
         )
 
     def trim(self, before: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
-        """Permanently delete the values of the entries below a revision on every node. Return the first revision left.
+        """Permanently delete the log's values below a revision on every node. Return the first remaining revision.
 
-        Their ids stay used for `duplicate_window_days`, a setting of the nodes. Raises RejectedError if the log has not
-        reached that revision.
+        The ids of the trimmed entries remain in use for `duplicate_window_days`, a node setting. Raises RejectedError
+        if the log has not reached that revision.
         """
         first = self._thread.run(trim_log, self._thread.engine, before, self._thread.seconds(timeout))
         self._log_reader.trimmed_end = first  # Makes this client's reads see the trim even on a lagging node.
@@ -583,7 +583,7 @@ class Client(Described):
         return list(was_forgotten.values()).count(False)
 
     def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float | timedelta) -> Decision:
-        """Propose a command to a group (the log or a decree). Without a command, return the chosen value.
+        """Propose a command to a group (the log or a decree). With no command, only read the chosen value.
 
         The caller must validate the arguments.
         """

@@ -63,7 +63,7 @@ class Target(NamedTuple):
         return cls(servers, cluster, keys, checked_seconds("timeout", timeout), cluster_id)
 
     def connect(self, transport: OwnTransport | None = None) -> Client:
-        """Return a client of the cluster, over this transport or else over the servers."""
+        """Return a client of the cluster, using this transport if one is given, and the servers otherwise."""
         opener = partial(open_transport, self.servers) if transport is None else partial(open_own, transport)
         return connect_over(opener, self.cluster, self.secret, self.timeout, self.cluster_id)
 
@@ -73,7 +73,7 @@ def connect_over(
 ) -> Client:
     """Return a client over a new transport.
 
-    Raises AddressError if its URL is invalid, and NotDoneError if it refuses the client.
+    Raises AddressError if the transport's URL is invalid, and NotDoneError if the transport refuses the client.
     """
     try:
         with ExitStack() as undo:

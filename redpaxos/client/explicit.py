@@ -1,8 +1,8 @@
 """Decide which configured options apply when connect() is given both its servers and its cluster.
 
-Such a program may use a different cluster from the configured one, even one with the same name, so it never gets the
-configured secret or credentials. It does get the configured cluster id if the cluster name and a server match, because
-an id only restricts trust.
+A program that passes both may use a different cluster from the configured one, even one with the same name, so it never
+gets the configured secret or credentials. It does get the configured cluster id if the cluster name and a server match,
+because an id grants no access: it only limits which cluster the client trusts.
 """
 
 import logging
@@ -30,7 +30,7 @@ _log = logging.getLogger("redpaxos")
 
 
 def options_for(servers: "Servers | None", cluster: str, arguments: dict[str, Any]) -> dict[str, Any]:
-    """Return the configured options that apply to this cluster. Warn about ignored options that may be meant for it.
+    """Return the configured options that apply to this cluster. Warn if an ignored option was possibly meant to apply.
 
     `servers` is None for a custom transport. `arguments` are the other arguments of connect().
     """

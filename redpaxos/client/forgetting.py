@@ -79,7 +79,7 @@ def list_decrees(
 ) -> Iterator[tuple[str, bool]]:
     """Yield the name of each decided decree in order, and whether it is forgotten. `timeout` applies to each name.
 
-    A quorum of acceptors lists its votes, page by page. A single vote is not a decision, so where the acceptors
+    The acceptors of a quorum list their votes, page by page. A single vote is not a decision, so where the acceptors
     disagree, `find(name, timeout=seconds)` asks a proposer for the decree.
     """
     budget = TimeBudget(timeout)

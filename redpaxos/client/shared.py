@@ -97,7 +97,7 @@ def client_of(cluster: Cluster) -> Client:
 
 
 def _identity_of(function: Callable[[], Client]) -> tuple[Hashable, object]:
-    """Return a cache key for the function, and the object whose lifetime limits the cache entry.
+    """Return a pair: the function's cache key, and the object that the cache entry must not outlive.
 
     The key does not keep the function alive. Equal functions get equal keys. If the object cannot be weakly referenced,
     return the function itself and None.
@@ -116,10 +116,11 @@ def _identity_of(function: Callable[[], Client]) -> tuple[Hashable, object]:
 def shared_client(
     cluster: str | None = None, login: Hashable = None, server: Callable[[], Any] = lambda: None
 ) -> Client:
-    """Return this process's shared client of a cluster. Keep a reference to it while you use any part of it.
+    """Return this process's shared client of a cluster. Keep a reference to the client while using its parts.
 
-    It uses the Redis that the environment names, or else `server()`. By default `server` returns None, which means the
-    Redis on localhost. `login` identifies the address and credentials of `server()`, and is part of the cache key.
+    The client uses the Redis server configured in the environment, or else the one that `server()` returns. By default
+    `server` returns None, which means the Redis on localhost. `login` identifies the address and credentials of
+    `server()`, and is part of the cache key.
     """
 
     def connect() -> _Entry:
@@ -139,7 +140,7 @@ def shared_client(
 
 
 def _find(source: Hashable, connect: Callable[[], _Entry]) -> Client:
-    """Return this process's cached client for `source`. Connect if there is none, or if its files have changed."""
+    """Return this process's cached client for `source`. Connect if it is missing or its files have changed."""
     key = os.getpid(), source
     known = _table.get(key)
     # A changed file may have a new secret or address. A missing file, whose version is None, changes nothing.

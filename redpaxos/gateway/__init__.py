@@ -4,7 +4,7 @@ No name in this folder is public. Only the cluster keeps state, so any number of
 
 The gateway implements neither data commands nor Lua. It uses optimistic concurrency: it runs a command in an embedded
 Redis on cached values of its keys (*guesses*), and commits the result in one transaction if the guesses were current
-(data/commits.py). The embedded Redis runs the *computed* commands, and the gateway handles the others itself.
+(data/commits.py). Some commands, such as AUTH, SCAN and LOCK, are handled by the gateway itself instead.
 
     serving/     accepts connections, and processes each connection's commands in order
     data/        what commands do in the cluster: keys, scripts, messages and locks

@@ -1,14 +1,16 @@
 """The command table: the supported commands, their key positions, and the reasons for rejecting the others.
 
-The embedded Redis runs the *computed* commands, and the gateway handles the others itself. A command's *arity* is its
-number of arguments, including the name. A negative arity is a minimum, as in the reply to Redis's COMMAND.
+The embedded Redis runs the data commands and scripts (`_COMPUTED`), and the gateway handles the others itself. A
+command's *arity* is its number of arguments, including the name. A negative arity is a minimum, as in the reply to
+Redis's COMMAND.
 
 These differences from Redis are in addition to those in docs/gateway.md:
 
 - SCAN, KEYS, FLUSHDB and FLUSHALL work only outside scripts and MULTI. Flushing needs permission for all keys.
 - HSCAN, SSCAN and ZSCAN return everything in one reply.
 - A PSUBSCRIBE pattern must start with one of the user's prefixes. Inside a script, PUBLISH returns 1.
-- SELECT and INFO fail in a script, but the script can catch these errors. It stays in the connection's database.
+- SELECT and INFO fail in a script, but the script can catch these errors. A script always uses the connection's
+  database.
 - A gateway might forget the script of an EVAL that failed.
 - PEXPIRETIME is exact at the gateway that set the expiry. Other gateways report the actual expiry, which is slightly
   later.
@@ -25,12 +27,15 @@ _KeyFinder: TypeAlias = Callable[[list[bytes]], list[bytes]]
 
 
 def _at(first: int, end: int | None = None, step: int = 1) -> _KeyFinder:
-    """Return a key finder that takes this slice of the arguments."""
+    """Return a function that extracts a command's keys from this slice of its arguments."""
     return lambda words: words[first:end:step]
 
 
 def _counted(place: int, *, has_destination: bool = False) -> _KeyFinder:
-    """Return a key finder for a command with a key count at `place`. The embedded Redis rejects an invalid count."""
+    """Return a function that extracts the keys of a command whose key count is at index `place`.
+
+    The embedded Redis rejects an invalid count.
+    """
 
     def find(words: list[bytes]) -> list[bytes]:
         is_number = words[place].isdigit() and len(words[place]) < 10
@@ -98,7 +103,7 @@ _REFUSED = {
 }
 
 KEY_FINDERS = {name: finder for text, finder in _COMPUTED.items() for name in _arities(text)}
-"""The computed commands, each with the function that returns its keys."""
+"""The commands that the embedded Redis runs, each with the function that returns its keys."""
 ARITIES = _arities(" ".join([*_COMPUTED, _OWN]))
 SCRIPT_COMMANDS = frozenset(_arities(_SCRIPTS))
 READS = frozenset(
@@ -107,7 +112,7 @@ READS = frozenset(
     b"SINTERCARD ZCARD ZCOUNT ZLEXCOUNT ZSCORE ZMSCORE ZRANK ZREVRANK ZSCAN ZRANGE ZRANGEBYLEX ZRANGEBYSCORE ZREVRANGE "
     b"ZREVRANGEBYLEX ZREVRANGEBYSCORE ZDIFF ZINTER ZUNION ZINTERCARD EVAL_RO EVALSHA_RO".split()
 )
-"""The read-only computed commands."""
+"""The read-only commands that the embedded Redis runs."""
 IN_SCRIPTS = sorted(KEY_FINDERS.keys() - SCRIPT_COMMANDS)
 """The commands that a script may call."""
 _REASONS = {name.encode(): reason for reason, names in _REFUSED.items() for name in names.split()}

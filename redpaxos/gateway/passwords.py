@@ -1,7 +1,7 @@
 """Create and verify password hashes: `scrypt:COST:SALT:DIGEST`, with the salt and digest in hexadecimal.
 
-COST is the logarithm of scrypt's N. Each hash records it, so that a later release can raise it and still verify older
-hashes.
+COST is the logarithm of scrypt's N. Each hash records its cost, so that a later release can increase the cost and still
+verify older hashes.
 """
 
 import hashlib

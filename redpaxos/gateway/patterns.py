@@ -45,7 +45,7 @@ def _translated(pattern: bytes) -> bytes:
 
 
 def _translated_class(text: bytes) -> bytes:
-    """Return a regular expression for a class, which is given without its opening bracket."""
+    """Return a regular expression for a character class, which is given without its opening bracket."""
     ranges = b""
     for escaped, first, last, single in _CLASS_PART.findall(text.removeprefix(b"^")):
         ends = escaped + first + last + single

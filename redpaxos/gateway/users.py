@@ -91,8 +91,8 @@ def _why_invalid(fields: object) -> str:
 class Logins:
     """Authenticates users against the current users file.
 
-    Password hashing is deliberately slow, and PHP authenticates for every request. A verified password is therefore
-    cached as a fast HMAC, whose key only this process knows.
+    Password hashing is deliberately slow, and PHP applications authenticate on every web request. A verified password
+    is therefore cached as a fast HMAC, whose key only this process knows.
     """
 
     def __init__(self, users: dict[bytes, User]) -> None:
@@ -124,7 +124,7 @@ class Logins:
         return hmac.compare_digest(self._signatures.get(hashed, b""), signature)
 
     def _check(self, password: bytes, hashed: str, signature: bytes, deadline: float) -> bool:
-        """Check a password on the checker's thread."""
+        """Check a password. Runs on the hashing thread."""
         if self._is_known(hashed, signature):  # The connections of a pool log in together.
             return True
         if time.monotonic() > deadline:

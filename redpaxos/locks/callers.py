@@ -4,12 +4,12 @@ The current thread does not identify a caller, because tasks share a thread, and
 threads. A caller is therefore identified by its *flow*, an object that represents its `contextvars` context.
 
 A caller also knows its ancestors: the flows that its context was copied from. The number of ancestors is unbounded, for
-two reasons. asgiref's `sync_to_async` copies the context for each call and copies the values back. Also, each task can
-start another task, without end. A new flow therefore keeps only the ancestors that a lock might still look up.
+two reasons. asgiref's `sync_to_async` copies the context for each call and copies the values back. Also, tasks can
+start other tasks in an endless chain. A new flow therefore keeps only the ancestors that a lock might still look up.
 
 Python does not tell `__exit__` which `with` is exiting. But each `with` fetches `__exit__` just before it calls
-`__enter__`, and drops it when the statement finishes. `ends_block` relies on this: each fetch creates a Block, which
-`__enter__` fills and `__exit__` receives as an argument.
+`__enter__`, and drops the fetched method when the statement finishes. `ends_block` relies on this: each fetch creates a
+Block, which `__enter__` fills and `__exit__` receives as an argument.
 """
 
 import inspect
@@ -90,9 +90,9 @@ def begin_flow() -> None:
 
 
 def _still_needed(flows: tuple[Flow, ...]) -> list[Flow]:
-    """Return the flows that a caller can still look up. For each owner, that is the nearest flow kept for it.
+    """Return the flows that a caller can still look up.
 
-    An owner is an object that was passed to Flow.keep_for().
+    For each object that was passed to Flow.keep_for(), this is the nearest flow that is kept for the object.
     """
     needed = []
     answered: set[int] = set()
@@ -115,8 +115,8 @@ class Block:
     `__enter__` records here what it acquired, so that `__exit__` releases exactly that, on any thread.
 
     A signal handler may raise between `__enter__` and the statement's body, or before the first line of `__exit__`.
-    `__exit__` then never runs, but Python still drops its reference to it. The block detects that through a weak
-    reference, and calls `end`.
+    `__exit__` then never runs, but Python still drops its reference to the method. The block detects that through a
+    weak reference, and calls `end`.
     """
 
     def __init__(self, subject: object = None) -> None:
@@ -157,8 +157,8 @@ class Block:
 class _Sentinel:
     """A sentinel with the same lifetime as one statement's `__exit__`. The block holds a weak reference to it.
 
-    If the block is garbage too, as in an abandoned generator, Python does not call the weak reference's callback. It
-    closes the generator instead, which calls `__exit__`.
+    If the block is garbage too, as in an abandoned generator, Python does not call the weak reference's callback.
+    Python closes the generator instead, which calls `__exit__`.
     """
 
 

@@ -85,8 +85,7 @@ class Line(Struct, frozen=True):
     async def is_blocked(self, thread: ClientThread, deadline: float) -> bool:
         """Return whether a new claim would have to wait.
 
-        This first waits for the client's own unlocks, so that a lock never appears held to the caller that has released
-        it.
+        This first waits for the client's own unlocks, so that a caller never sees a lock as held after releasing it.
         """
         engine = thread.engine
         seconds = deadline - engine.loop.now
@@ -127,9 +126,10 @@ class ClaimQueue:
     def observe(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Iterator[Claim | None]:
         """Yield the current holder's claim, and then yield again whenever the holder changes. None means no holder.
 
-        A holder that came and went between two reads is skipped. Raises NotDoneError if the first answer takes
-        `timeout` seconds, if the client is closed, or if only a different cluster answers. After the first answer, the
-        iterator waits through any outage. Any thread can end the iteration by calling the iterator's `stop()`.
+        A holder that came and went between two reads is skipped. Raises NotDoneError if the first answer does not
+        arrive within `timeout` seconds, if the client is closed, or if only a different cluster answers. After the
+        first answer, the iterator waits through any outage. Any thread can end the iteration by calling the iterator's
+        `stop()`.
         """
         thread = self._store.session.thread
 

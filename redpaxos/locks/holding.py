@@ -1,16 +1,16 @@
 """The lifecycle of one acquisition and its token, shared by locks, recipes and leaders.
 
 The client's thread creates, watches and removes the claim. It hands the claim to the caller once the claim is first in
-its queue. Callers only post to that thread. It is therefore safe for an exception to interrupt a caller at any line,
-and for a caller to release from anywhere. Every timeout is enforced whether or not the caller is running.
+its queue. Callers only send messages to that thread. It is therefore safe for an exception to interrupt a caller at any
+line, and for a caller to release from anywhere. Every timeout is enforced whether or not the caller is running.
 
 The cluster expires a session no earlier than `ttl` after the session's last request, and the client knows that time
 from the responses. A holder therefore needs only its own clock: it treats the claim as lost after two thirds of the
 `ttl`, which leaves a third to stop its work.
 
-A Line (claims.py) describes the queue. Its `opening` is a transaction to execute once the claim is first, and its
-`search` lets the store choose a free key to claim. Each *attempt* of acquire() creates one claim. The *handover* is the
-reply that delivers that claim to the caller.
+A Line (claims.py) specifies the queue's key prefix and when a claim may proceed. Its `opening` is a transaction to
+execute once the claim is first, and its `search` lets the store choose a free key to claim. Each *attempt* of acquire()
+creates one claim. The *handover* is the reply that delivers that claim to the caller.
 """
 
 import logging
@@ -163,9 +163,9 @@ class Holding(Event):
     def take(self, prize: object) -> bool:
         """Return True for the first call with this `prize`, and False for all later calls from any thread.
 
-        This resolves two races. A caller can pick up a handover while the client's thread revokes it, and several
-        callers can release one acquisition. setdefault() is atomic, so there is no mutex that an exception could leave
-        locked.
+        This resolves two races. A caller can pick up its claim while the client's thread is revoking the claim, and
+        several callers can release the same acquisition. setdefault() is atomic, so there is no mutex that an exception
+        could leave locked.
         """
         ticket = object()
         return self._taken.setdefault(prize, ticket) is ticket
@@ -247,8 +247,8 @@ class Holding(Event):
 
         If `confirms` is false, this waits only if the claim is already marked as lost.
 
-        Raises LockLostError if the claim was lost before the release, and OutcomeUnknownError if that is not known
-        within `timeout` seconds.
+        Raises LockLostError if the claim was lost before the release, and OutcomeUnknownError if the cluster does not
+        confirm either way within `timeout` seconds.
         """
         self._thread.check_process()
         is_lost = self.is_set()

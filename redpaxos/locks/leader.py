@@ -1,8 +1,8 @@
 """Leader election: one of many processes runs a function, and another takes over if it fails.
 
 The leader is the holder of the lock with the same name, and a candidate *campaigns* by waiting for that lock. The
-leader releases the lock only after its function has returned, so two processes run the function at once only if the old
-leader does not stop in time after losing the lock.
+leader releases the lock only after its function has returned, so two processes can run the function concurrently only
+if the old leader does not stop in time after losing the lock.
 
 The lock's Holding (holding.py) is an event that is set when the lock is lost. It serves as the `stop` event of a Term.
 """
@@ -239,7 +239,10 @@ class Leader(Described):
         return is_finished
 
     async def _stop_in_time(self, closer: threading.Thread) -> None:
-        """Stop the campaign, and allow the work the same grace period as after a loss. Runs on the client's thread."""
+        """Stop the campaign, and give the work the same grace period as after a lost lock.
+
+        Runs on the client's thread.
+        """
         is_working = self._request_stop()
         if closer is self._thread:
             return  # The work itself is closing the client, and cannot finish until that is done.

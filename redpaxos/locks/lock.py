@@ -46,11 +46,11 @@ class LockOptions(TypedDict, total=False):
     - `on_lost`: called without arguments when `lost` is set, on its own thread. In asyncio the event loop calls it. Its
       exceptions are logged. That includes SystemExit, which ends an event loop, but cannot end the program from another
       thread.
-    - `reentrant`: the caller that holds the lock may acquire it again, also through another reentrant object of this
-      client.
-    - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. That saves
-      one of the two round trips of a free lock. The cost is that other callers see the lock held a moment longer, and
-      that the release does not report a loss unless `lost` is already set.
+    - `reentrant`: the caller that holds the lock may acquire it again, even through another reentrant Lock object of
+      this client.
+    - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. An
+      uncontended lock then takes one round trip instead of two. The cost is that other callers see the lock held a
+      moment longer, and that the release does not report a loss unless `lost` is already set.
 
     >>> lock = cluster.lock(
     ...     "report", wait=5, on_lost=lambda: print("stop!"), reentrant=True
@@ -127,7 +127,7 @@ class Lock(ClaimQueue, Described):
         reentrant: bool = False,
         confirm_release: bool = True,
     ) -> None:
-        """Prepare to use the lock `name`. The session of `store` has to expire after the lock's `ttl`."""
+        """Prepare to use the lock `name`. The session of `store` must have the same `ttl` as the lock."""
         super().__init__(store, name, holder)
         if on_lost is not None and not callable(on_lost):
             raise RejectedError(f"on_lost must be a function without arguments, found {reprlib.repr(on_lost)}")
@@ -172,7 +172,7 @@ class Lock(ClaimQueue, Described):
     def guard(self) -> Condition:
         """Return a condition for `kv.txn()` that is true only while the lock is held.
 
-        Raises RejectedError before it is acquired.
+        Raises RejectedError if the lock has not been acquired.
         """
         if (holding := self._holding()) is None:
             raise RejectedError(f"{self._what} is not held")
@@ -183,9 +183,9 @@ class Lock(ClaimQueue, Described):
         """Return an event that is set when the holder must stop.
 
         The holder then has a third of `ttl` before the cluster can give the lock to another caller. The event is set
-        when the cluster has confirmed nothing for two thirds of `ttl`, the client is closed, or the claim is found
-        removed. A paused process finds it set as soon as it runs again. The event is never cleared, because each
-        acquisition has its own.
+        when the cluster has not confirmed the session for two thirds of `ttl`, when the client is closed, or when the
+        claim turns out to have been removed. A paused process finds the event set as soon as it runs again. The event
+        is never cleared, because each acquisition has its own.
 
         After a suspended host wakes up, or `kv del` removes the lock, it can take up to a third of `ttl` until the
         event is set.
@@ -206,8 +206,8 @@ class Lock(ClaimQueue, Described):
 
         `wait`, `blocking` and `blocking_timeout` override those of LockOptions. As in `threading`, `acquire(False)`
         means `blocking=False`. `wait=None` waits without a limit. `timeout` limits the wait for each answer from the
-        cluster, not the wait for other callers. Raises NotDoneError if an answer is too late, and RejectedError if the
-        caller would deadlock with itself.
+        cluster, not the wait for other callers. Raises NotDoneError if an answer does not arrive in time, and
+        RejectedError if the caller would deadlock with itself.
 
         A call with a `wait` above 0 ends at most two seconds after that time, even if the cluster is unreachable.
         """
@@ -378,8 +378,8 @@ class Lock(ClaimQueue, Described):
     def _own(self, caller: Caller) -> Holding | None:
         """Return this caller's latest unreleased acquisition.
 
-        The thread or task must match, and the owner's flow must be the caller's or one of its ancestors. Two requests
-        on the same pool thread are therefore different callers.
+        The thread or task must match. Also, the owner's context must be the caller's context or an ancestor of it. Two
+        requests on the same pool thread are therefore different callers.
         """
         for held in reversed(self._holdings.copy()):
             owner = held.owner  # Read once, because another thread may release it and clear the field.
@@ -538,9 +538,9 @@ class Lock(ClaimQueue, Described):
         holding.entries = {}
 
     def _begin_block(self, subject: object) -> Block:
-        """Return the block of the `with` that is starting.
+        """Return the Block for the `with` statement that is starting.
 
-        It records the current entries, so that a new one can be detected.
+        The block records the existing entries, so that the entry added by acquire() can be identified later.
         """
         # `subject` is the object in the statement: this lock, or its wrapper for asyncio.
         block = Block.of(subject)
@@ -576,7 +576,8 @@ class Lock(ClaimQueue, Described):
     def _advise(self, timeout: float) -> None:
         """Warn once per client that `timeout`, unlike in `threading`, does not limit the wait for the lock.
 
-        This logs, because a Python warning would fail the tests of programs that use `timeout` correctly.
+        The warning is logged. Test suites often treat Python warnings as errors, so a Python warning would fail the
+        tests of programs that use `timeout` correctly.
         """
         locks = self._client_thread.locks
         if not locks.has_advised:

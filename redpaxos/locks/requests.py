@@ -2,8 +2,8 @@
 
 All of this runs on the client's thread, driven by holding.py.
 
-A Line (claims.py) describes the queue. Its `lookahead` is the number of earlier claims that each request reads. If
-`lookahead` is 0, a claim never waits.
+A Line (claims.py) specifies the queue's key prefix and when a claim may proceed. Its `lookahead` is the number of
+earlier claims that each request reads. If `lookahead` is 0, a claim never waits.
 """
 
 import math
@@ -87,7 +87,7 @@ class ClaimRequests:
     async def remove(self, making: PendingOperation, session: ClientSession) -> bool:
         """Remove the claim that this operation created, however long that takes. Return whether it still existed.
 
-        Raises OutcomeUnknownError if the claim is gone, and it is unknown whether this call removed it.
+        Raises OutcomeUnknownError if the claim is gone, but there is no way to tell whether this call removed it.
         """
         loop = self._engine.loop
         if not making.reply.outcomes:

@@ -5,11 +5,11 @@ node         a node's lifecycle, across all its restarts
 retries      standby, and the backoff after a failure
 uwsgi        rejects uWSGI configurations in which a node cannot run
 config       a node's configuration
-stores       its directory and its stores
+stores       a node's directory and stores
 joining      joins the cluster, or waits to be admitted, before the node starts
 incarnation  creates and wires the actors and timers of one run
 vitals       the host metrics in an actor's report: disk, memory, syncs, clock
-memory_limit  the memory that its cgroups allow, and how much of it is in use
+memory_limit  the memory that the node's cgroups allow, and how much of it is in use
 monitor      watches one node: logs its warnings, and knows whether it is ready
 metrics      converts reports to Prometheus metrics
 server       serves metrics, probes and the page over HTTP

@@ -123,7 +123,7 @@ def with_standard_machines(machines: Machines) -> Machines:
 
 
 def settings_as_numbers(settings: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the settings, with each timedelta converted to the unit in the setting's name."""
+    """Return a copy of the settings, with each timedelta converted to a number in the unit that the setting names."""
     numbers = dict(settings)
     for name, value in settings.items():
         if name.endswith("_seconds"):

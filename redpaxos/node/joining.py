@@ -2,13 +2,14 @@
 
 The members that bootstrapped the cluster do not need to join.
 
-A waiting node is harmless. It persists two facts before it acts on them, so both rules survive its restarts:
+A waiting node is harmless. It follows two rules, and persists what it has seen before acting, so that the rules hold
+across restarts:
 
 1. A node that has seen a bootstrapped cluster never bootstraps another (paxos/membership/admission.py enforces this
    for every node).
-2. A node that has seen a duplicate node takes over the duplicate's membership only on an operator's request, by
-   `member replace` or `--replaces`. The one exception is a duplicate that goes silent within a short grace period,
-   because that was the node's own previous process.
+2. A node that has seen a *duplicate* (another process running under its name) takes over the duplicate's membership
+   only on an operator's request, by `member replace` or `--replaces`. The one exception is a duplicate that stops
+   responding within a short grace period, because that was the node's own previous process.
 """
 
 import logging
@@ -137,7 +138,7 @@ class Joiner:
         self._disconnect()
 
     def may_wait_after(self, error: Exception) -> bool:
-        """Return whether the members have refused the node with this error, and the node is allowed to wait to join."""
+        """Return whether this error is a refusal by the members, and the node is allowed to wait for admission."""
         cause = error.__cause__ or error  # An actor's failure comes wrapped in a NodeFailedError.
         return self._may_wait and isinstance(cause, _REFUSALS)
 
@@ -156,7 +157,8 @@ class Joiner:
     def _is_stale_store(self, error: Exception) -> bool:
         """Return whether the error shows that one of the node's stores is stale.
 
-        An emptied log store next to a voting acceptor counts as stale, because it has lost its ballots too.
+        An emptied log store counts as stale if the node's acceptor votes, because the log store has lost its ballots
+        too.
         """
         cause = error.__cause__ or error
         if isinstance(cause, ReplacedMemberError):
@@ -171,8 +173,9 @@ class Joiner:
     def note_refusal(self, error: Exception) -> None:
         """Make find() wait from now on. Call this only while the stores are closed.
 
-        Re-raises the error if the acceptor's store has voted, because only an empty store can join. Also re-raises it
-        if a clone is running, because the clone is the rightful member.
+        Re-raises the error if the acceptor's store has voted, because only an empty store can join. Also re-raises the
+        error if a clone (a node with a copy of this node's stores) is running, because the clone is the rightful
+        member.
         """
         self.was_refused = True
         cause = error.__cause__ or error
@@ -231,9 +234,9 @@ class Joiner:
             client.close()
 
     def _warn(self, event: str, does: str, error: Exception | str) -> None:
-        """Log a warning that the node `does` something, such as "waits", because of the error.
+        """Log a warning with the error and the node's reaction. `does` is a verb phrase, such as "waits".
 
-        Errors after stop() come from the closed client, so skip them.
+        Nothing is logged after stop(), because such errors only come from the closed client.
         """
         if not self._stopped.is_set():
             _log.warning("node %s %s: %s", self._config.name, does, error, extra={"event": event})

@@ -1,7 +1,7 @@
 """Find how much memory the cgroups of this process allow, and how much of it is in use.
 
-Linux kills a process at the limit of its own cgroup, or of any cgroup above it. It first reclaims the page cache, which
-a node fills with its own files. So that cache does not count as used.
+Linux kills a process at the limit of its own cgroup, or of any cgroup above it. Before that, Linux reclaims the page
+cache, which a node fills with its own files. The page cache therefore does not count as used.
 """
 
 import re

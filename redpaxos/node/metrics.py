@@ -158,7 +158,7 @@ def _memory_limit() -> Iterator[Metric]:
 
 
 def _family(name: str, values: float | Mapping[str, float]) -> Metric:
-    """Return a counter or gauge with one value, or with one for each value of its label."""
+    """Return a counter or gauge with a single sample, or with one sample per label value."""
     kind, label, text = METRICS[name]
     make_family = CounterMetricFamily if kind == "counter" else GaugeMetricFamily
     if not isinstance(values, Mapping):

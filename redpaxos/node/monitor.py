@@ -164,7 +164,7 @@ class Monitor:
         self._was_healthy = health.healthy and not found and not self._clock_warnings
 
     def is_wide_look(self, check_count: int) -> bool:
-        """Return whether the check with this number also queries the other nodes."""
+        """Return whether this periodic check, identified by its number, should also query the other nodes."""
         has_clock_jumped = abs(_clock_offset_seconds() - self._compared_offset_seconds) > _JUMP_SECONDS
         if has_clock_jumped or check_count <= _CLUSTER_CHECK_COUNT:
             return True

@@ -98,9 +98,9 @@ class Node:
         - `make_storage` opens a store by its name, and opens the same store again at each restart.
         - `machines` are your own state machines by name, the same on every node. The node adds the key-value store,
           unless one of your machines has its name.
-        - `membership` has the members that vote now, if the stores do not know them yet.
-        - `former` is the `replica` of an earlier Node in this process, whose release_stores() must have returned.
-        - With `stands_by`, the node waits while another process has its directory, and then takes over.
+        - `membership` is the current set of voting members. Pass it if the stores have not recorded it yet.
+        - `former` is the `replica` of an earlier Node in this process. That node's release_stores() must have returned.
+        - With `stands_by`, the node waits while another process has locked the directory, and then takes over.
         - With `retries`, the node starts again after a failure that may be transient.
         - `timeout` is the default timeout of the clients that connect() returns.
 
@@ -276,7 +276,7 @@ class Node:
         self._end(Incarnation.leave)
 
     def stop(self) -> None:
-        """Let each actor finish its cycle, and free the stores, the port and the transport; idempotent."""
+        """Let each actor finish its event loop iteration, and free the stores, port and transport; idempotent."""
         self._end(Incarnation.stop)
 
     def release_stores(self) -> None:
@@ -394,7 +394,7 @@ class Node:
         return True
 
     def _end_failure(self, does: str) -> None:
-        """Clear any failure, so that wait() blocks again. Log what the node `does` now, such as "starts again"."""
+        """Clear any failure, so that wait() blocks again. Log the phrase in `does`, such as "starts again"."""
         if self.failure is not None:
             self.failure = None
             # A warning, so that every log that shows the failure also shows its end.
@@ -503,7 +503,10 @@ class Node:
         return store
 
     def _open_store_for_joining(self, name: str) -> Storage:
-        """Open a store in order to join. Any earlier failure is cleared now, because joining could take forever."""
+        """Open a store in order to join the cluster, and clear any earlier failure.
+
+        The failure is cleared now instead of after the join, because joining could take forever.
+        """
         store = self._open_store(name)
         self._end_failure("starts again")
         return store

@@ -183,7 +183,7 @@ def _directory(options: Mapping[str, Any], config: NodeConfig) -> Path:
 
 
 def _may_have(directory: Path, store: str) -> bool:
-    """Return whether the directory has this store.
+    """Return whether the directory may have this store.
 
     After a disk error, return True. The node reports that error at startup.
     """

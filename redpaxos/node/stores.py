@@ -42,7 +42,7 @@ class DiskStores:
         self._lock_file: HeldFiles | None = None  # Set while this process has locked the directory.
 
     def __call__(self, name: str) -> Storage:
-        """Open a store. The full check of its rows is skipped if this process has already done it."""
+        """Open a store. Skip the full check of its rows if this process has already checked them."""
         self._check_directory()
         config = self._config
         checked_before = self._former[name].checked if name in self._former else None
@@ -157,7 +157,7 @@ def usable(directory: Path) -> Iterator[None]:
 def _sync_path(directory: Path) -> None:
     """Sync the directory's ancestors on the same file system, so that its path is durable.
 
-    mkdir and systemd, which may have created those entries, do not sync them.
+    The ancestors may have been created by mkdir or systemd, and neither syncs them.
     """
     directory = directory.resolve()
     while not directory.is_mount():
@@ -174,7 +174,7 @@ def _sync_path(directory: Path) -> None:
 def _make_private(directory: Path) -> None:
     """Remove other users' permissions from the stores' files and the directory.
 
-    The directory keeps its mode if it also has other files, as a home or /tmp does.
+    The directory keeps its mode if it also has other files, as a home directory or /tmp does.
     """
     # A dedicated disk has lost+found, which does not make the directory shared.
     paths = [path for path in directory.iterdir() if path.name != "lost+found"]

@@ -89,7 +89,7 @@ class Vitals:
 def _near_memory_limit() -> dict[str, int]:
     """Return the report's memory limit fields, but only if the limit is nearly reached.
 
-    Omitting them otherwise keeps the reports that idle nodes exchange small.
+    Idle nodes exchange reports too, so the fields are normally omitted to keep the reports small.
     """
     limit = nearest_limit()
     if limit is None or limit.used_share < _NEAR_SHARE:

@@ -6,7 +6,7 @@ job        one call of a job: get the stored result, or do the work and store it
 record     the job's record in the cluster, written under the job's lock
 pruning    deletes old results
 results    which results can be stored, and their form in the record
-exact      the form of a result that plain JSON would change
+exact      encodes results that would not survive a round trip through plain JSON
 
 A *job* is the work under one key. Its *record* is the key in the cluster that says whether it is started or done.
 """

@@ -79,7 +79,7 @@ class ProcessStage(Stage):
         return ""
 
     def _start_redpaxos(self, arguments: list[str], *, output: int, errors: int) -> "subprocess.Popen[bytes]":
-        """Start a command for the demo's cluster."""
+        """Start a `redpaxos` subcommand that uses the demo's cluster."""
         # -P prevents modules in the user's directory from shadowing ours.
         command = [sys.executable, "-P", "-m", "redpaxos", *arguments, "--config", str(self._config)]
         # The user's own REDPAXOS_ variables are for other clusters.

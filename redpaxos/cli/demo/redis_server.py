@@ -65,7 +65,7 @@ class EmbeddedServer:
     def start(self) -> None:
         """Start the server, and wait until it responds.
 
-        Raises ServerError if no server executable is found, or if it does not start.
+        Raises ServerError if no server executable is found, or if the server does not start.
         """
         # Port 0 turns TCP off. The empty --save and --appendonly no keep the data off the disk.
         command = [find_server(), "--port", "0", "--unixsocket", str(self.socket), "--unixsocketperm", "700"]
@@ -95,7 +95,7 @@ class EmbeddedServer:
         self.close()
 
     def _await_ready(self) -> None:
-        """Ping the server until it responds. Raises ServerError if it exits first, or on a timeout."""
+        """Ping the server until it responds. Raises ServerError if the server exits or the wait times out."""
         import redis
 
         process = self._process

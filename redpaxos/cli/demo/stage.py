@@ -34,11 +34,11 @@ class Stage(ExitStack, ABC):
 
     @abstractmethod
     def open(self) -> list[str]:
-        """Start the servers, and describe each."""
+        """Start the servers, and return a description of each one."""
 
     @abstractmethod
     def start(self, node: str) -> str:
-        """Start a node, on its previous disk if it had one, and describe it."""
+        """Start a node, reusing its previous disk if it had one. Return a description of the node."""
 
     @abstractmethod
     def kill(self, node: str) -> str:

@@ -1,6 +1,6 @@
-"""The steps of the demo, and the checks after each.
+"""The steps of the demo, and the checks that follow each step.
 
-The demo prints each line only after the event has happened, and raises DemoError if anything contradicts what Paxos
+The demo reports an event only after it has happened, and raises DemoError if anything contradicts what Paxos
 guarantees. Every wait is for a condition, with a deadline.
 
 The *stage* is the cluster that the demo runs on, and the *narrator* prints the output.
@@ -207,7 +207,7 @@ class Story:
     def _publish_until(self, proposals: dict[str, list[Message]], look: Callable[[], list[Message]]) -> list[Message]:
         """Publish all clients' proposals concurrently, and repeat until `look` finds the results.
 
-        Pub/sub may lose messages, and repeating an id is safe.
+        Pub/sub may lose messages. Repeating a proposal is safe, because the cluster deduplicates proposals by id.
         """
         for person, own in proposals.items():
             for proposal in own:
@@ -234,7 +234,7 @@ class Story:
     # ---- waiting -----------------------------------------------------------------------------------------------------
 
     def _await_leader(self, *, among: Sequence[str]) -> Health:
-        """Wait until one of these nodes leads and all of them respond, and return the cluster's health."""
+        """Wait until all of these nodes respond and one of them is the leader. Return the cluster's health."""
 
         def look() -> Health | None:
             health = Health(self._client.status(timeout=0.3))

@@ -1,9 +1,9 @@
-"""Run a group of one connection's computed commands in one transaction, so that no client sees them out of order.
+"""Run a group of one connection's data commands in one transaction, so that no client sees them out of order.
 
 1. Guess the keys' values.
 2. Compute the replies, new values and messages in the embedded Redis.
 3. Commit them in one transaction, on the condition that every key has the guessed revision. If nothing changes,
-   confirm the guess with a linearizable read instead.
+   check the guess with a linearizable read instead.
 4. If the guess was wrong, the store has returned the actual values. Repeat from step 2.
 
 A reply therefore always reflects the keys at one instant during the command. A write whose outcome is unknown is
@@ -39,7 +39,7 @@ class _SharedRead(NamedTuple):
 
 
 class Commits:
-    """Runs the computed commands of all connections."""
+    """Runs the commands of all connections in the embedded Redis, and commits their results."""
 
     def __init__(self, store: LoopStore, embedded_redis: EmbeddedRedis, counts: GatewayCounts) -> None:
         self._store = store
@@ -63,7 +63,7 @@ class Commits:
         return await self._run(caller.detached(), units, only_releases=True)
 
     async def watch(self, caller: Caller, names: list[bytes], watched: dict[str, WatchedKey]) -> dict[str, WatchedKey]:
-        """Return `watched`, extended by the keys with these names at their current revisions."""
+        """Return a copy of `watched` that also has the named keys. Newly added keys get their current revisions."""
         keys = counted_keys([*map(caller.store_key, names), *watched])
         new_keys = tuple(key for key in keys if key not in watched)
         results = await self._store.read(caller, new_keys) if new_keys else []
@@ -84,7 +84,7 @@ class Commits:
     async def _settle(
         self, caller: Caller, units: Sequence[AtomicUnit], key_lock: KeyLock, *, only_releases: bool
     ) -> list[Outcome]:
-        """Retry the computation until the guesses are right. Raises NotDoneError at the caller's deadline."""
+        """Recompute until the guessed key values prove right. Raises NotDoneError at the caller's deadline."""
         keys = _keys_of(units)
         guesses = self._guesses.of(keys)
         is_confirmed = not keys  # Whether the guesses were read during this command.
@@ -130,7 +130,7 @@ class Commits:
     ) -> bool:
         """Wait for the key locks, and return whether to recompute because earlier commands have changed a key.
 
-        A write based on the old guesses would fail.
+        A write based on the key's old value would fail.
         """
         if not key_lock.take(tuple(guesses)):
             await key_lock.wait(caller.deadline, partial(self._gives_way, guesses, is_again=is_again))
@@ -145,7 +145,7 @@ class Commits:
         return self._guesses.has_changed(guesses) and (not is_again or list(guesses.values()) == [ABSENT])
 
     async def _commit(self, caller: Caller, guesses: dict[str, KeyGuess], drafts: list[Draft]) -> dict[str, KeyGuess]:
-        """Commit the drafts if the guesses are right, and return an empty dict.
+        """Commit the tentative results if the guessed key values are right, and return an empty dict.
 
         If a guess is wrong, commit nothing and return the actual state of the keys.
         """

@@ -1,4 +1,4 @@
-"""Compute the replies and writes of a group of commands, assuming that the guesses of their keys are right.
+"""Compute the replies and writes of a group of commands, assuming that the cached key values (*guesses*) are right.
 
 Each command is computed separately, starting from the state that the preceding commands leave, so a rejected command
 does not affect the others. Independent commands are sent to the embedded Redis in one batch.
@@ -122,7 +122,7 @@ class Drafting:
             least_count = 1 if written else 4 * len(batch)
 
     def _next_batch(self, units: Sequence[AtomicUnit], least_count: int) -> Sequence[AtomicUnit]:
-        """Return the next batch of units to compute. Only the first `least_count` may share keys."""
+        """Return the next batch of units to compute. Only the first `least_count` units may share keys."""
         batch = units[len(self._drafts) : len(self._drafts) + _BATCH_COUNT]
         keys: set[str] = set()
         size_bytes = 0
@@ -247,7 +247,7 @@ def _operation(key: str, write: KeyWrite) -> Operation:
 
 
 def _publishing(caller: Caller, computed: Computed) -> Iterator[Operation]:
-    """Yield the operations that publish messages. They store nothing, so they succeed even at the quota."""
+    """Yield the operations that publish messages. They store nothing, so they succeed even if the quota is full."""
     for channel, message in computed.messages:
         key = MESSAGES + caller.user.channel(channel)
         yield Put(key, message)

@@ -1,4 +1,4 @@
-"""A cache of each key's last known state. A wrong guess is safe, and only costs a round trip."""
+"""A cache of each key's last known state. Each entry is a *guess*: a wrong one is safe, and only costs a round trip."""
 
 import math
 import time
@@ -30,7 +30,8 @@ class KeyGuess(NamedTuple):
     def has_stale_expiry(self) -> bool:
         """Whether the cached expiry is too old to trust.
 
-        It can drift, because the log's clock pauses while there is no leader, and because a reply can be late.
+        The cached expiry can drift from the actual one, because the log's clock pauses while there is no leader, and
+        because a reply can be late.
         """
         return self.ends_at < math.inf and time.monotonic() - self.timed_at > _EARLY_SECONDS
 

@@ -1,8 +1,8 @@
 """Per-key FIFO locks that let one transaction at a time write a key.
 
-This is only an optimization. Without it, several commands could write based on the same guess, and all but one would
-fail. Commands that change nothing do not queue, and the losers of a race leave the queue together. Clients that poll
-for a lock therefore do not delay its holder.
+This is only an optimization. Without it, several commands could write based on the same cached value, and all but one
+would fail. Commands that change nothing do not queue, and the losers of a race leave the queue together. Clients that
+poll for a lock therefore do not delay its holder.
 """
 
 import asyncio
@@ -15,7 +15,7 @@ KeyLockQueues: TypeAlias = "dict[str, dict[KeyLock, None]]"
 
 
 class KeyLock:
-    """One transaction's lock on its keys. It joins all their queues atomically, so deadlock is impossible."""
+    """One transaction's lock on its keys. It joins the queues of all keys atomically, so deadlock is impossible."""
 
     def __init__(self, queues: KeyLockQueues) -> None:
         self.is_taken = False  # True from take() until it leaves the queues.
@@ -50,9 +50,9 @@ class KeyLock:
                 freed += next(iter(queue)).wake()
 
     def wake(self) -> Sequence[str]:
-        """Wake the waiter if it is first in every queue.
+        """Wake the waiting transaction if this lock is first in every queue.
 
-        If it then leaves the queues, return the keys that it released.
+        If the lock then gives up its place, return the keys that it released.
         """
         if self._waiting is None or not self._is_first():
             return ()

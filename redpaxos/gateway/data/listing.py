@@ -1,4 +1,4 @@
-"""SCAN, KEYS, FLUSHDB and FLUSHALL. A user sees only the keys with its own prefixes.
+"""SCAN, KEYS, FLUSHDB and FLUSHALL. Users see only the keys that match their permitted prefixes.
 
 SCAN returns the keys in order. Regardless of COUNT, each page is small enough for one DEL. Clients expect a numeric
 cursor, and can send it to any gateway. The gateway therefore writes the page's last key name to the store, and uses the

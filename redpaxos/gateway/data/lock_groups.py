@@ -119,7 +119,7 @@ class LockGroups:
     async def _results(self, caller: Caller, plans: list[_LockPlan], branch: Branch) -> list[RedpaxosError | bytes]:
         """Return the results of the committed plans.
 
-        If a LOCK lost the race for a free lock, remove its claim first.
+        If a LOCK lost the race for a free lock, remove that command's claim before returning.
         """
         results: list[RedpaxosError | bytes] = []
         removals = []

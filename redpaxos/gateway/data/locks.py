@@ -1,7 +1,8 @@
 """LOCK, RENEW and UNLOCK: the same fair lock as Python's cluster.lock().
 
-As with the drop-in lock, a claim's value is its owner, and the holder's claim has a TTL. The claim therefore outlives
-its gateway, and the owner can continue at any other gateway. A waiting claim has a short TTL, which its gateway renews.
+As with the drop-in replacement for redis-py's lock, a claim's value is its owner, and the holder's claim has a TTL. The
+claim therefore outlives its gateway, and the owner can continue at any other gateway. A waiting claim has a short TTL,
+which its gateway renews.
 
 An owner that resends LOCK takes over its existing claim. The earlier command might still be running at another gateway,
 or might be executed late. Each command therefore writes or deletes a claim only at the revision that it read, and LOCK
@@ -100,7 +101,7 @@ class FairLocks:
         return resp.integer(0)
 
     async def _remove(self, claim: Item) -> None:
-        """Delete a claim, retrying throughout any outage. Otherwise an abandoned claim would acquire the lock."""
+        """Delete a claim, retrying through any outage. An abandoned claim left in the queue would acquire the lock."""
         while True:
             try:
                 await self._store.execute(Caller.of_gateway(), CompareAndSet(claim.key, claim.revision, None))
@@ -196,7 +197,7 @@ class _Waiter:
         return token
 
     async def _seconds_given(self, claim: Item) -> float:
-        """Return the time left of a TTL that another command set on the claim.
+        """Return the claim's remaining TTL if another command set that TTL, and 0 otherwise.
 
         The owner might be relying on that TTL.
         """
@@ -206,10 +207,10 @@ class _Waiter:
         return min(found.ttl or 0.0, limits.TIME_SECONDS)
 
     async def _wait_in_queue(self, claim: Item | None, ahead: Item, revision: int, wait_until: float) -> None:
-        """Take one step as a waiter.
+        """Run one iteration of the wait for the lock.
 
-        Without a claim, append one. Otherwise renew the claim if that is due, and wait until its predecessor is
-        removed.
+        If the owner has no claim, append one. Otherwise renew the claim if a renewal is due, and wait until the
+        preceding claim is removed.
         """
         if claim is None:
             await self._append(_WAITING_SECONDS)
@@ -261,7 +262,7 @@ def _unless_changed(claim: Item, operation: Operation) -> Transaction:
 
 
 def _claim_of(owner: bytes, queue: Found) -> Item | None:
-    """Return the owner's first claim. A claim with a session belongs to a Python client, whatever its value."""
+    """Return the owner's first claim. Claims with a session are skipped, because they belong to Python clients."""
     return next((claim for claim in queue.items if claim.value == owner and not claim.session), None)
 
 

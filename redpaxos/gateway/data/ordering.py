@@ -16,7 +16,7 @@ from redpaxos.paxos.machines.kv.messages import KeyValueCommand, KeyValueResult
 
 
 class OrderedStore(LoopStore):
-    """A store that keeps writes in order after an unknown outcome.
+    """A store that keeps writes in order even if the outcome of one is unknown.
 
     When a write's outcome is unknown, new writes wait for all writes that were sent before it.
     """
@@ -29,7 +29,7 @@ class OrderedStore(LoopStore):
     async def execute(self, caller: Caller, command: KeyValueCommand) -> KeyValueResult:
         """Execute a command and return its result.
 
-        Raises an error if it is rejected, not done, or has an unknown outcome.
+        Raises an error if the command is rejected or not executed, or if its outcome is unknown.
         """
         while self._awaited:
             await asyncio.wait([next(iter(self._awaited))], timeout=caller.seconds_left())

@@ -1,7 +1,7 @@
 """Find an owner's claims in the queue of a lock, so that a repeated LOCK keeps its place.
 
-The store cannot search by value. But claims are only appended and never change their owner, so all waiters of a lock
-share one index, which reads only the claims that are new.
+The store cannot search by value. All waiters of a lock therefore share an index of its claims by owner. Claims are only
+appended and never change their owner, so updating the index requires reading only the new claims.
 """
 
 import asyncio

@@ -1,7 +1,7 @@
 """The cluster's key-value store, for the gateway's event loop.
 
-No call blocks, so thousands of commands can be in flight. Over Redis the client runs on the same loop, and over any
-other transport on a thread of its own.
+No call blocks, so thousands of commands can be in flight. With the Redis transport, the client runs on the gateway's
+event loop. With any other transport, it runs on its own thread.
 """
 
 import asyncio
@@ -54,7 +54,7 @@ class LoopStore:
     async def execute(self, caller: Caller, command: KeyValueCommand) -> KeyValueResult:
         """Execute a command and return its result.
 
-        Raises an error if it is rejected, not done, or has an unknown outcome.
+        Raises an error if the command is rejected or not executed, or if its outcome is unknown.
         """
         await self.require_release(caller)
         seconds = caller.seconds_left(least=_WRITE_SECONDS)
@@ -109,7 +109,7 @@ class LoopStore:
         return next((change.value for change in page.changes if change.revision == revision), None)
 
     async def changes(self, position: Changes) -> Changed:
-        """Wait for the next changes, throughout any cluster outage. The page may be empty."""
+        """Wait for the next page of changes, even through a cluster outage. The page may be empty."""
         body = await self._run(self._engine.reads.watch, KEY_VALUE, encode_query(position), "", FOREVER_SECONDS)
         assert body is not None
         return expect(decode_answer(body), Changed)

@@ -5,6 +5,6 @@ any time.
 
     batches      sends computations in batches, and replaces a server that fails
     computation  one computation: loads the keys, runs the commands, and reads the keys back
-    framing      delimits the server's output by command, and makes one reply of each
+    framing      delimits the server's output by command, and turns each command's output into one reply
     process      starts, communicates with and stops the server
 """

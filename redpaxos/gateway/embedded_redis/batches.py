@@ -1,7 +1,8 @@
 """Send computations to the embedded Redis in batches, and replace a server that fails.
 
 A computation is sent immediately if the server is idle; otherwise it joins the next batch. If the server hangs or
-crashes, the culprit is unknown, so each computation of the batch is retried alone. One that fails alone is rejected.
+crashes, the culprit is unknown, so each computation of the batch is retried alone. A computation that still fails is
+rejected.
 """
 
 import asyncio

@@ -191,7 +191,7 @@ class Computation:
     def _expiry_command(self, name: bytes) -> bytes:
         """Return the command that sets a loaded key's expiry.
 
-        It uses an absolute time if a command might depend on that.
+        The expiry is set as an absolute time if one of the client's commands might depend on the exact timestamp.
         """
         left = self._milliseconds[name]
         until_date = self._dates.get(name, 0) - math.ceil(self._sent_at * 1000)
@@ -216,7 +216,7 @@ class Computation:
         return has_lost
 
     def _writes(self, events: Section, read_back: bytes) -> list[KeyWrite]:
-        """Return the new state of each key that has events."""
+        """Return the new state of each key that the keyspace events report as changed."""
         changed = {key for _, key in events}
         if not changed.issubset(self._keys):
             raise UnexpectedOutputError("the script changed an undeclared key")
@@ -280,7 +280,7 @@ def _uses_dates(words: list[bytes]) -> bool:
 
 
 def _has_only_caught_probes(reply: bytes, denials: bytes) -> bool:
-    """Return whether a script ran to completion, and its only denied commands were probes (SELECT and INFO)."""
+    """Return whether a script ran to completion, and no command other than SELECT or INFO was denied."""
     probe_count = len(_DENIED_PROBE.findall(denials))
     return not reply.startswith(b"-") and probe_count == denials.count(b"\r\nreason\r\n")
 

@@ -1,7 +1,7 @@
 """Start, communicate with and stop the embedded Redis process.
 
 One connection carries commands. A second one receives everything that is published: the commands' messages, the
-server's keyspace events, and the *markers* with which computations divide these into *sections*.
+server's keyspace events, and *markers*. Computations publish the markers to divide this stream into *sections*.
 """
 
 import asyncio
@@ -61,7 +61,7 @@ _LONGEST_DIRECTORY_BYTES = 103 - 30
 
 
 class EmbeddedRedisProcess:
-    """One server process. It handles one request at a time, and calls `on_answer` or `on_failure` for each."""
+    """One server process. It handles one request at a time, and then calls `on_answer` or `on_failure`."""
 
     def __init__(
         self, on_answer: Callable[[list[bytes], list[Section]], None], on_failure: Callable[[str], None]
@@ -157,7 +157,7 @@ class EmbeddedRedisProcess:
             )
 
     async def _set_up(self, connection: socket.socket, words: list[bytes]) -> None:
-        """Send one command, and wait for its reply. Raises OSError if that is an error."""
+        """Send one command, and wait for its reply. Raises OSError if the reply is an error."""
         await self._loop.sock_sendall(connection, resp.word_list(words))
         splitter = resp.ReplySplitter()
         replies: list[bytes] = []

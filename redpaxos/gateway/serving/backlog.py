@@ -77,7 +77,7 @@ class Backlog:
         self._read_bytes = len(data)
 
     def note_reading(self, *, is_paused: bool) -> None:
-        """Record whether reading is paused, so that the gateway's own pause is not attributed to the client."""
+        """Record whether reading is paused, so that the gateway's pause is not mistaken for a pause by the client."""
         if self.is_paused:
             self._read_at = time.monotonic()
         self.is_paused = is_paused

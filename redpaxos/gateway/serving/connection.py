@@ -23,7 +23,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
     """One client's connection."""
 
     def __init__(self, parts: GatewayParts, chunk: memoryview) -> None:
-        """All connections share the receive buffer `chunk`, and each copies its bytes out immediately."""
+        """All connections share the receive buffer `chunk`, so each connection copies its bytes out immediately."""
         self._loop = asyncio.get_running_loop()
         self._counts = parts.counts
         self._chunk = chunk
@@ -179,9 +179,10 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._has_left = True
 
     def _check_progress(self) -> None:
-        """After a disconnect, allow only lock releases if the current group of requests takes too long.
+        """Limit the work done for a disconnected client.
 
-        The client may have reconnected in order to send those requests again.
+        If the current group of requests takes too long, allow only lock releases from then on. The client may have
+        reconnected and resent the requests, which would then run twice.
         """
         seconds = self._progress_at + limits.CLOSED_SECONDS - self._loop.time()
         if seconds > 0:

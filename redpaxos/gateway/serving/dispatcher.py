@@ -95,7 +95,7 @@ class Dispatcher:
     async def answer(self, requests: deque[ParsedRequest]) -> None:
         """Process the first request, or the first group of requests, and send the replies.
 
-        This never raises, because a client that lost its connection would resend its commands.
+        This never raises. An exception would close the connection, and the client would then resend its commands.
         """
         greeting = self.greeting
         user = greeting.user or _NOBODY

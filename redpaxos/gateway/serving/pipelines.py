@@ -1,13 +1,13 @@
 """Decide what a waiting or failed command means for the commands behind it on its connection.
 
 Clients retry more than the command that got TRYAGAIN. go-redis repeats a whole pipeline if the first reply is TRYAGAIN.
-Redisson repeats all failed commands of a batch if the last error is TRYAGAIN. A command that was received behind a
-TRYAGAIN must therefore not take effect. Where that cannot be guaranteed, or a nearby write has an unknown outcome, the
-reply is UNKNOWN.
+Redisson repeats all failed commands of a batch if the last error is TRYAGAIN. A command that was queued behind one that
+got TRYAGAIN must therefore not take effect. Where that cannot be guaranteed, or a nearby write has an unknown outcome,
+the reply is UNKNOWN.
 
 A write behind a waiting LOCK waits too, and is refused if the lock is not granted. But many clients send the commands
-of all their tasks over one connection, and replies keep their order. The LOCK therefore stops waiting if it would delay
-the commands of a lock holder.
+of all their tasks over one connection, and replies must be sent in order, so a waiting LOCK blocks those tasks too. The
+LOCK therefore stops waiting if it would delay the commands of a lock holder.
 """
 
 import asyncio
@@ -84,7 +84,7 @@ class PipelineGuard:
         self.note_arrival()
 
     def note_arrival(self) -> None:
-        """Schedule a check of whether the commands behind a waiting LOCK can afford to wait."""
+        """Schedule a check of whether a waiting LOCK must stop waiting for the sake of the commands behind it."""
         if self._waiter is not None and self._timer is None and self._backlog.received > self._backlog.taken:
             self._timer = self._loop.call_later(_LOOK_SECONDS, self._look_behind, self._waiter)
 
@@ -195,11 +195,11 @@ class PipelineGuard:
     # ---- replying ----------------------------------------------------------------------------------------------------
 
     def safe_to_retry(self, results: list[Result], *, is_new_failure: bool, is_overtaken: bool = False) -> list[Result]:
-        """Return the results of the last commands, with UNKNOWN in place of each TRYAGAIN that is not safe to retry.
+        """Replace each TRYAGAIN that is not safe to retry with UNKNOWN in these results, and return them.
 
-        A client may react to TRYAGAIN by repeating the whole pipeline. If `is_new_failure` is false, it is already
-        decided whether the following commands run. `is_overtaken` means that a command succeeded although an earlier
-        one was not executed.
+        A client may react to TRYAGAIN by repeating the whole pipeline. If `is_new_failure` is false, an earlier failure
+        has already determined whether the following commands run. `is_overtaken` means that a command succeeded
+        although an earlier one was not executed.
         """
         backlog = self._backlog
         unknown = [index for index, result in enumerate(results) if isinstance(result, OutcomeUnknownError)]

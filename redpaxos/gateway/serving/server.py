@@ -142,7 +142,8 @@ class Gateway:
     async def _monitor_contact(self) -> None:
         """Detect when the cluster stops responding.
 
-        This counts silent intervals instead of elapsed time, so that a pause of the gateway is not taken for an outage.
+        This counts polling intervals without a response instead of measuring elapsed time, so that a pause of the
+        gateway process is not mistaken for an outage.
         """
         store = self.parts.store
         silent_count = 0

@@ -208,7 +208,7 @@ class Transactions:
 
 
 def _checked_keys(caller: Caller, words: list[bytes]) -> list[bytes]:
-    """Return a request's keys. Raises RefusalError if the user is denied one of them, or the channel of a PUBLISH."""
+    """Return a request's keys. Raises RefusalError if the user may not use a key or the channel of a PUBLISH."""
     keys = KEY_FINDERS[words[0]](words)
     for key in keys:
         caller.user.key(key)
