@@ -1,14 +1,15 @@
 """Start the proposers, acceptors and learners of textbook Paxos by hand, as Pykka actors.
 
-They run the roles and the cycle of real nodes, each with one role, on a network of your choice. propose() decides one
-value, once, and append() adds to a log. Their state is in memory unless you pass `data_dir`.
+Each actor is a real node with a single role, on a network of your choice. propose() decides one value, once, and
+append() adds to a log. An actor's state is in memory unless you pass `data_dir`.
 
-Start all acceptors first. They vote only after they have met each other, so that none can have lost an earlier vote.
-From then on any majority is enough. If they share a network object, the last start() waits until they have met.
+Start all acceptors first. They vote only after they have contacted each other, which shows that none of them has
+forgotten an earlier vote. From then on any majority is enough. If they share a network object, the last start() waits
+for that contact.
 
 start() returns an ActorRef. You can also call the actor's methods on it directly, which runs them on your thread.
 
-A name is text or a number. A number gets the first letter of its role, so acceptor 1 is a1, and proposer 1 is p1.
+A name is a string or a number. A number gets the first letter of its role, so acceptor 1 is a1, and proposer 1 is p1.
 
 >>> network = memory_network()
 >>> acceptors = [Acceptor.start(network, n, [1, 2, 3]) for n in (1, 2, 3)]

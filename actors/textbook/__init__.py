@@ -4,7 +4,7 @@ roles         Acceptor, Proposer and Learner
 member        their base class: start, on_receive, stop
 messages      Prepare, Accept and the other messages that arrive in on_receive
 inbox         Pykka's inbox, with a limit for messages from the network
-interception  diverts the Paxos messages of a node's cycle to that inbox, and dispatches them afterwards
+interception  diverts Paxos messages from a node's event loop to that inbox, and dispatches them afterwards
 feed          sends the chosen values to an application's actor
 reference     the ActorRef that start() returns
 runtime       what a member needs from the layers above
@@ -12,7 +12,7 @@ runtime       what a member needs from the layers above
 A *member* is one of these actors. Its *runtime* is a node with one role, and a client of that node. A message takes
 this path, so nothing that a subclass does can send a vote before it is stored:
 
-    transport -> cycle: decode, check the sender -> inbox -> on_receive -> cycle: roles, persist, send
+    transport -> event loop (decode, authenticate) -> inbox -> on_receive -> event loop (handle, persist, send)
 
 redpaxos.textbook exports the public names.
 """

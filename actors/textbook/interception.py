@@ -1,4 +1,4 @@
-"""Divert the Paxos messages of a node's cycle to a member, and dispatch those that the member passes on.
+"""Divert Paxos messages from a node's event loop to a member, and dispatch those that the member passes on.
 
 Messages are diverted after the sender checks and before the roles. To the roles, this is just another network hop that
 may lose, delay, reorder and duplicate messages. Heartbeats, admission, catch-up and client requests are not diverted.
@@ -33,23 +33,23 @@ class Interceptor:
         self.fail = fail
         # The log's messages are diverted once this is set.
         self.diverts_log = threading.Event()
-        # The thread of the latest cycle.
+        # The thread of the latest event loop.
         self.thread: threading.Thread | None = None
 
     def join(self) -> None:
-        """Wait for the cycle's thread to exit. Call this after the node has stopped."""
+        """Wait for the event loop's thread to exit. Call this after the node has stopped."""
         if self.thread is not None:
             self.thread.join()
 
     def make_cycle(self, kind: type[Cycle], wiring: Wiring) -> Cycle:
-        """Return a cycle of this kind that diverts its messages."""
+        """Return an event loop of this kind that diverts its messages."""
         return _DIVERTING[kind](wiring, self)
 
 
 class _DivertingCycle(Cycle):
-    """A mixin that diverts a cycle's messages.
+    """A mixin that diverts an event loop's messages.
 
-    Each returns to the cycle that checked it, so none survives a restart.
+    A message returns to the event loop that checked it, so no message survives a restart of the node.
     """
 
     def __init__(self, wiring: Wiring, interceptor: Interceptor) -> None:
@@ -80,7 +80,7 @@ class _DivertingCycle(Cycle):
         self._interceptor.receive(messages.public_message(group, source, message, receipt))
 
     def _requeue(self, returned: tuple[str, str, Message, int]) -> None:
-        """Queue a message for the next cycle. Any thread may call this."""
+        """Queue a message for the next event loop iteration. Any thread may call this."""
         self._returned.append(returned)
         self._wiring.mailbox.wake()
 

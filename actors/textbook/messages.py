@@ -1,6 +1,6 @@
 """The Paxos messages that on_receive() is called with.
 
-Each is a read-only view of a message that the cycle has decoded and authenticated. The roles receive the original, so a
+Each is a read-only view of a message that the node has decoded and authenticated. The roles receive the original, so a
 subclass can decide whether and when a message arrives, but cannot change it or its sender.
 """
 
@@ -20,7 +20,7 @@ WirePaxos = wire.Prepare | wire.Promise | wire.Accept | wire.Accepted | wire.Nac
 
 
 class Receipt(NamedTuple):
-    """Proves that a message came from the network, and refers to the cycle that received it."""
+    """Proves that a message came from the network, and refers to the event loop that received it."""
 
     recipient: object
     size_bytes: int
@@ -126,7 +126,7 @@ class Decided(Message):
 
 
 def public_message(group: str, sender: str, original: WirePaxos, receipt: Receipt) -> Message:
-    """Return the view of a message that has passed the cycle's checks."""
+    """Return the view of a message that has passed the node's checks."""
     message = _view(sender, decree_name(group), original)
     object.__setattr__(message, "_receipt", receipt)
     return message
