@@ -5,8 +5,8 @@ A node can also join as an additional member, and a member can be removed. The m
 which names the new node and its store. A node that learns of the change restarts with the new members.
 docs/internals/protocol.md#membership-changes shows why no chosen value is lost.
 
-A member that reuses a name gets a new member id, and shares nothing with earlier members of that name. Nodes record its
-stores separately, and it uses higher rounds.
+A member that reuses a name gets a new member id, and shares nothing with earlier members of that name. Nodes record the
+new member's stores separately, and its ballots use higher rounds.
 """
 
 from collections.abc import Iterable, Mapping
@@ -69,7 +69,7 @@ class Membership(Struct, frozen=True, gc=False):
         """Return the member id for this name.
 
         The id is normally the name itself. If the name was reused, the id also has the number of earlier uses, as in
-        n3+1. No node can have a name of that form.
+        n3+1. That form is not a valid node name, so the id cannot collide with one.
         """
         return f"{name}+{self.former.count(name)}" if name in self.returned else name
 
@@ -107,7 +107,7 @@ class Membership(Struct, frozen=True, gc=False):
         return self.number > earlier.number and {*earlier.members} <= {*self.members, *self.former}
 
     def succeeds(self, earlier: "Membership") -> bool:
-        """Return whether this membership differs from `earlier` by exactly one change. A decree can make only one."""
+        """Return whether this membership differs from `earlier` by exactly one change, as each decree must."""
         # Infer the change from the last newcomer and the first member that left. Applying it to `earlier` must give
         # this membership.
         name, store_id = self.newcomers[-1] if self.newcomers else ("", "")
@@ -139,7 +139,7 @@ class Membership(Struct, frozen=True, gc=False):
         return msgspec.structs.replace(self._leaving(name, "removed"), number=number, has_shrunk=True)
 
     def _leaving(self, name: str, how: str) -> "Membership":
-        """Return this membership without `name`. `how` is the verb for error messages: "replaced" or "removed"."""
+        """Return a copy without `name`. `how` is the verb for error messages: "replaced" or "removed"."""
         if self.members == (name,):
             raise ConfigurationError(f"{name} is the only member: no other node knows what was chosen")
         if name not in self.members:
@@ -165,7 +165,7 @@ def encode_members(membership: Membership) -> bytes:
 
 
 def decode_members(text: bytes | str) -> Membership | None:
-    """Decode the result of encode_members(), or return None if the text is not a membership."""
+    """Decode the result of encode_members(), or return None if the input is not a membership."""
     try:
         found = msgspec.json.decode(text, type=Membership)
     except msgspec.MsgspecError:

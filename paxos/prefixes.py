@@ -1,4 +1,4 @@
-"""Find the common prefix of keys. Python 3.15 deprecates os.path.commonprefix(), which did that."""
+"""Find the common prefix of keys. This replaces os.path.commonprefix(), which Python 3.15 deprecates."""
 
 from collections.abc import Collection
 

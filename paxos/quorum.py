@@ -1,7 +1,7 @@
 """Quorums: which sets of acceptors may decide.
 
-Phase 1 and phase 2 quorums must intersect; majorities are the common case. Howard, Malkhi, Spiegelman, "Flexible Paxos"
-(2016), for sizes that differ by phase.
+Phase 1 and phase 2 quorums must intersect; majorities are the common case. For sizes that differ by phase, see Howard,
+Malkhi, Spiegelman, "Flexible Paxos" (2016).
 """
 
 import hashlib

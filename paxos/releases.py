@@ -1,8 +1,8 @@
 """Release gates: the release that introduced each feature that an older node cannot handle.
 
 The cluster version is the release recorded in the log. A cluster finalizes an upgrade only when every member has the
-new code (replica/upgrade.py). Code compares that release with a gate, never with a number. storage/formats.py derives
-the format versions from the release.
+new code (replica/upgrade.py). Code compares the cluster version with one of these named constants, never with a literal
+number. storage/formats.py derives the format versions from the release.
 
 A gate in the first section decides how a stored log or store is read, so it is permanent. A gate in the second section
 only protects older nodes and clients. It could be removed once rolling upgrades from earlier releases are no longer

@@ -28,7 +28,7 @@ class Image(Struct, frozen=True, array_like=True):
     def load_into(self, machine: Machine) -> None:
         """Restore the image into a new machine. Raise ValueError if the resulting state differs.
 
-        The sessions are ended, since a new cluster reuses their numbers.
+        The image's open sessions are ended, since a new cluster reuses their numbers.
         """
         if self.parts:
             machine.restore(iter(self.parts))

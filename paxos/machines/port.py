@@ -64,7 +64,7 @@ class Machine(Protocol):
         ...
 
     def snapshot(self) -> Iterator[bytes]:
-        """Return the state at the time of the call, in parts. Commands that are executed later must not change them.
+        """Return the state at the time of the call, in parts. Later commands must not change those parts.
 
         A generator function is consumed immediately. If that takes too long, copy what may change, and return an
         iterator over the copy.
@@ -83,7 +83,7 @@ class Machine(Protocol):
     def waiter(self, question: bytes) -> "Waiter":
         """Return a function that answers the query, or returns b"" while there is no answer.
 
-        It is called now and after each change.
+        The node calls that function immediately, and again after each change.
         """
         ...
 
@@ -99,8 +99,8 @@ class BatchMachine(Machine, Protocol):
         def execute_some(self, commands):
             return [self.execute(command) for command in commands]
 
-    An exception would not reveal which of the commands ran, so it stops the node. Without the promise, the node only
-    calls `execute`.
+    An exception would not reveal which of the commands ran, so it stops the node. Unless `never_raises` is true, the
+    node only calls `execute`.
     """
 
     def execute_some(self, commands: Sequence[bytes]) -> list[bytes]:
@@ -294,7 +294,7 @@ def _result(machine: Executes, command: bytes) -> bytes:
 
 
 def _result_or_raised(machine: Executes, command: bytes) -> bytes | Raised:
-    """Return a command's result, or its exception if every replica would raise it."""
+    """Return a command's result. An exception that every replica would raise is returned as the result."""
     try:
         return _result(machine, command)
     except BaseException as error:

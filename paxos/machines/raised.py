@@ -1,7 +1,8 @@
 """Represents a state machine's exception as the result of the command that raised it.
 
 Replicas compare only the exception's type, because messages contain addresses and other details that differ between
-processes. The exception is sent as the reason of a rejection, which clients of every release show to their callers.
+processes. The exception is sent as a rejection reason, because clients of every release show that reason to their
+callers.
 """
 
 from msgspec import Struct
@@ -34,7 +35,7 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
 
     @classmethod
     def in_reason(cls, reason: bytes) -> "Raised | None":
-        """Parse the exception from the reason of a rejection. Return None for any other reason."""
+        """Parse the exception from a rejection reason. Return None for any other reason."""
         if not reason.startswith(_REASON):
             return None
         shown = reason.removeprefix(_REASON).decode(errors="replace")
@@ -54,10 +55,10 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
         return "".join(repr(character)[1:-1] for character in line)
 
     def __len__(self) -> int:
-        """Return the size that this exception counts for as a result.
+        """Return the size of this exception for the limits on result size.
 
-        The size is a constant. Result sizes decide which operations are rejected, and the message can differ between
-        replicas.
+        The size is a constant. Result sizes decide which operations are rejected, so they must be equal on all
+        replicas, but the message can differ.
         """
         return _COUNTED_BYTES
 

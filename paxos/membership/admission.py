@@ -6,7 +6,7 @@ all acceptors to register it. Each acceptor registers the first store of every m
 (docs/internals/protocol.md#bootstrap-and-lost-disks). An admitted store stays admitted, so a restart waits for no
 replies. A restart before the admission keeps the replies received so far.
 
-Nodes remember from which store a member's votes and promises came, and ignore any other store of that member. Messages
+Nodes remember which store sent a member's votes and promises, and ignore any other store of that member. Messages
 from before a store's admission do not make nodes remember the store. So an emptied disk that was started by mistake
 does not lock out the admitted store.
 
@@ -15,9 +15,10 @@ store listens for an existing cluster, and then helps to bootstrap a new one. It
 cluster id or was given one, or if it has ever seen a foreign cluster. A silent foreign cluster may only be restarting,
 so the store records on disk that it has seen one.
 
-The log store needs no admission, because losing it could only make a node reuse a ballot. An acceptor records a
-proposer's log store before promising anything, and names that store in each reply. Quorums intersect, so only one store
-of a node ever leads. For a node that is not a member, this holds until a member is replaced.
+The log store needs no admission. Losing it could only make a node reuse a ballot, and acceptors prevent that. An
+acceptor records a proposer's log store before promising anything, and names that store in each reply. Quorums
+intersect, so only one store of a node ever leads. For a node that is not a member, this holds until a member is
+replaced.
 """
 
 from collections.abc import Iterable
@@ -75,8 +76,8 @@ def should_remember_store(store: str, messages: Iterable[Message], receiver: str
     """Return whether the actor with the store `receiver` must record the sender's store as that node's store.
 
     An acceptor's store is recorded once a message shows that it is admitted. A proposer's store is recorded by an
-    acceptor before the acceptor promises anything, and by all other actors once it leads. So an empty disk that was
-    started by mistake is not mistaken for the real one.
+    acceptor before the acceptor promises anything, and by all other actors once the proposer leads. So an empty disk
+    that was started by mistake is not mistaken for the real one.
     """
     if store == ACCEPTOR_STORE:
         return any(map(_shows_admission, messages))
@@ -92,7 +93,7 @@ def _shows_admission(message: Message) -> bool:
 
 
 class Admission:
-    """The admission of one acceptor's store, which all its groups share.
+    """The admission of one acceptor's store. All groups of that acceptor share one instance.
 
     It also registers the stores of other members.
     """
@@ -136,16 +137,16 @@ class Admission:
         """Return whether the store takes no part in this group.
 
         That is the case if the store abstains from the group. It is also the case if the group decides the next
-        membership, and the store has not finished its refresh.
+        membership, and the store has not finished copying the votes of a quorum after a removal.
         """
         if group in self.abstains:
             return True
         return self.refresh is not None and members_number(group) > self._quorum.number
 
     def reload(self, store_reader: StoreReader) -> None:
-        """Read the abstentions that the refresh may have written, and drop the refresh if it is over.
+        """Reread the groups that the store abstains from, and drop the refresh role if it has finished.
 
-        The actor calls this after the refresh has written to the store.
+        The refresh copies the votes of a quorum after a removal. The actor calls this after each write by the refresh.
         """
         self.abstains = StoreFacts(store_reader).abstentions
         if self.refresh is not None:
@@ -154,7 +155,7 @@ class Admission:
                 self.refresh = None
 
     def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
-        """Return a record saying that this store has seen a foreign cluster, unless the store already has one.
+        """Return a record saying that this store has seen a foreign cluster, unless that is already recorded.
 
         The actor must sync the record. `is_refused` means that another cluster has refused this store. The store then
         stops, possibly without having seen that cluster's id.
@@ -172,7 +173,7 @@ class Admission:
         return not has_cluster and (self._has_recorded_foreign_cluster or bool(self._context.foreign_nodes))
 
     def handle(self, source: str, message: AdmissionMessage) -> Effects:
-        """Ask to be registered, or register another store."""
+        """Ask the acceptors to register this store, or register another member's store."""
         match message:
             case RegisterStore():
                 return self._register(source, message)
@@ -216,7 +217,7 @@ class Admission:
         return Effects(send=(Send(ACCEPTORS, RegisterStore(self._store_id)),), timers=(pause,))
 
     def _register(self, source: str, message: RegisterStore) -> Effects:
-        """Register another member's store, and then confirm it. Reject a second store of the same member."""
+        """Register another member's store, and send a confirmation. Reject a second store of the same member."""
         # A store cannot vouch for itself, and only members are admitted.
         if source == self._node or source not in self._quorum.members:
             return NOTHING

@@ -1,8 +1,8 @@
 """Membership changes as seen by a node's log store: which change may be proposed, and which were decided.
 
 Only a node that has the latest membership proposes the next one. So the memberships form a single chain, and the
-members of each decide the next. A node that learns a decision restarts with the new membership, and then informs the
-other nodes.
+members of each membership decide the next one. A node that learns a decision restarts with the new membership, and then
+informs the other nodes.
 """
 
 from redpaxos.paxos.batch import decode_batch
@@ -23,12 +23,12 @@ class DecisionWatch:
     handles = (Executed,)
 
     def handle(self, source: str, message: Executed) -> Effects:
-        """Report the decision. The node reads it from the store, once the actor has written it."""
+        """Report the decision. The node reads the decision from the store after the actor has written it."""
         return sending_local(MembersDecided())
 
 
 class BootstrapWatch:
-    """Adopts the cluster id when the node has learned its decree.
+    """Adopts the cluster id when the node has learned the decree that decides the id.
 
     The acceptors that voted for the id adopt it from this node's frames.
     """
@@ -52,8 +52,8 @@ class BootstrapWatch:
 def learned_members(node: str, members: Membership, store_reader: StoreReader) -> Membership:
     """Return the latest membership in the store's decrees, or `members` if this node has been removed or replaced.
 
-    A departing member continues until another node uses the new membership, because the other nodes may need its vote
-    to learn the decision.
+    A departing member keeps the old membership until another node uses the new one, because the other nodes may need
+    that member's vote to learn the decision.
     """
     latest, _ = _follow(members, store_reader)
     keeps_member_id = node in latest.members and latest.member_id_of(node) == members.member_id_of(node)

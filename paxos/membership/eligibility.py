@@ -13,7 +13,7 @@ from redpaxos.paxos.storage.reader import StoreReader
 
 
 def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:
-    """Return an error if the node's stores do not belong together, according to the store ids that each has recorded.
+    """Return an error if the node's stores do not belong together, judging by the store ids recorded in them.
 
     Other members would also notice a replaced store, but a single-member cluster has no other members.
     """
@@ -46,7 +46,7 @@ def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreRead
 
 
 def _is_used(store: StoreReader) -> bool:
-    """Return whether the store has anything on which other nodes may rely."""
+    """Return whether the store contains anything that other nodes may rely on."""
     has_promise_or_vote = bool(store.next_group(""))
     has_used_round = bool(store.round_used(LOG))
     has_chosen_value = bool(store.learned_end(LOG)[0])

@@ -1,12 +1,12 @@
 """A store's metadata about itself, kept as PeerStore records.
 
-Their names begin with a slash, which no node's name does.
+The record names begin with a slash, so they cannot collide with node names.
 
 name                  value    meaning
 /admitted             own id   the store may vote
 /acquainted/[N/]NODE  own id   NODE has registered the store, after N corrections of the first members
 /abstains/GROUP       own id   the acceptor takes no part in this group
-/refreshed/NUMBER     own id   the acceptor has refreshed its votes among the members of this number
+/refreshed/NUMBER     own id   the acceptor has copied the votes of a quorum of membership NUMBER
 /seat/MEMBER_ID       own id   the store took this member id under a former member's name, before it had voted
 /copied               own id   the store is behind a copy that has participated, and may never participate again
 /heard                own id   before its admission, the store saw an existing cluster, and so never bootstraps

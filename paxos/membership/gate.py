@@ -40,13 +40,13 @@ class VotingGate(Role, Protocol):
         ...
 
     def reload(self, store_reader: StoreReader) -> None:
-        """Read what the refresh has written to the store."""
+        """Reread the store's metadata after the `refresh` role has written to the store."""
         ...
 
     def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
         """Return the records saying that this store has seen a foreign cluster. The actor must sync them.
 
-        They keep the store from bootstrapping a second cluster after a restart.
+        The records keep the store from bootstrapping a second cluster after a restart.
         """
         ...
 

@@ -1,4 +1,4 @@
-"""Decide from which frames an actor without a cluster id may adopt one.
+"""Decide which frames an actor may trust when it adopts a cluster id.
 
 After all disks were emptied, the former cluster's id may still appear: in a late frame, or from a node that has kept
 its disk. If a new acceptor adopted that id, the former clients would trust the new cluster. So an actor adopts an id
@@ -11,8 +11,8 @@ only
 - or from the acceptor in its own process.
 
 So each id can be traced back to votes in the actor's own cluster. Only the first members bootstrap a cluster. A node
-that cannot bootstrap one, such as a node without an acceptor, adopts the first id that it sees. That is why an ordinary
-frame from a log store proves nothing.
+that cannot bootstrap one, such as a node without an acceptor, adopts the first id that it sees. Such a node's log store
+may therefore have a wrong id, so an ordinary frame from a log store proves nothing.
 """
 
 from redpaxos.paxos.batch import decode_batch

@@ -1,12 +1,12 @@
 """Check the store and the membership of each message's sender.
 
 Each actor remembers one store for every actor of another node. Messages from any other store under that name are
-rejected, because a node that lost its disk may have forgotten promises. The sender is notified, and stops if too few
+rejected, because a node that lost its disk may have forgotten promises. The sender is notified. It stops if too few
 members accept its store. docs/internals/protocol.md#bootstrap-and-lost-disks has the reasons; admission.py decides
 which stores are remembered.
 
 A copy of a store has the id of its original, so paxos/rollback_detection/ has to find copies. Before release 4 nothing
-distinguishes a clone from its original, so both stop.
+distinguishes a clone from its original, so both processes stop.
 
 Nothing shows which of two clusters with the same name is older. So an actor that has a cluster id never stops at a
 foreign cluster's request, and never asks a foreign cluster to stop.
@@ -55,7 +55,7 @@ class PeerStoreMismatchError(PaxosError):
 
 
 class StoreBehindError(PeerStoreMismatchError):
-    """A copy of this node's store has made promises that this one lacks, so this one is never used again."""
+    """This node's store lacks promises that a copy of it has made, so the store must never be used again."""
 
     def __init__(self, node: str, store: str, reporter: str) -> None:
         super().__init__(
@@ -65,7 +65,7 @@ class StoreBehindError(PeerStoreMismatchError):
 
 
 class CloneRunsError(PeerStoreMismatchError):
-    """Another process is running as this node on a copy of its store, and started first."""
+    """Another process, which started earlier, is running as this node on a copy of the node's store."""
 
     def __init__(self, node: str) -> None:
         super().__init__(
@@ -77,7 +77,7 @@ class CloneRunsError(PeerStoreMismatchError):
 class EnvelopeRejectedError(PaxosError):
     """An envelope that the roles must not see.
 
-    It is counted by `kind` and `sender`, and `answer` is sent if there is one.
+    Rejections are counted by `kind` and `sender`, and `answer` is sent if there is one.
 
     If `is_transient`, the cause may resolve itself, for example because the sender is about to restart. An empty `kind`
     means that the rejection is part of a normal startup, and is not counted.
@@ -108,7 +108,7 @@ class PassedSenders(Protocol):
     passed_counts: Counter[str]
 
     def clear(self) -> None:
-        """Stop skipping the check for each sender's next frame, because its recorded state may need correcting."""
+        """Make every sender's next frame go through the check, because the sender's recorded state may be outdated."""
         ...
 
 
@@ -207,7 +207,7 @@ class Peers(RefusalNotes):
         """Check the sender's name, store and members. Return the records to write before anything is sent.
 
         Raise MembershipChangedError if the sender has a newer membership, and EnvelopeRejectedError or MalformedError
-        if it must be ignored.
+        if the envelope must be ignored.
         """
         # A channel's name ends with :from:SENDER, and a Redis ACL allows a sender any text before that, even another
         # :from:NAME. So everything after the first :from: has to be the sender's name, and that name has no colon.
@@ -266,7 +266,7 @@ class Peers(RefusalNotes):
         return envelope.cluster_id == cluster_id and f"{envelope.source}/{envelope.store}" in self.known
 
     def _check_node(self, channel: str, envelope: Envelope) -> tuple[PeerStore, ...]:
-        """Check the sending node's cluster, membership and store. Return the records for anything new."""
+        """Check the sending node's cluster, membership and store. Return the records for new information."""
         own_id = self._cluster_id.known or self._cluster_id.given
         if envelope.cluster_id != own_id:
             self._check_other_id(envelope)
@@ -316,7 +316,8 @@ class Peers(RefusalNotes):
     def _check_other_id(self, envelope: Envelope) -> None:
         """Raise EnvelopeRejectedError for an unexpected cluster id, unless one side might simply not know it yet.
 
-        This check comes first, so no frame from another cluster can stop an actor that has an id or was given one.
+        This check comes first, so no frame from another cluster can stop an actor that has learned an id or was
+        configured with one.
         """
         mine = self._cluster_id
         theirs = envelope.cluster_id
@@ -419,8 +420,8 @@ class Peers(RefusalNotes):
         In that case no reply is sent, or the two actors would reply to each other forever. The actor's own node never
         gets a reply either.
 
-        Raise PeerStoreMismatchError if too many members reject this store: then the store belongs to another cluster of
-        this name, or to an earlier one.
+        Raise PeerStoreMismatchError if too many members reject this store. The store then belongs to another cluster
+        with the same name, or to an earlier cluster.
         """
         if envelope.source == self._node:
             return True

@@ -7,8 +7,8 @@ the lost acceptor (`Membership.transfer_count`). Those members already use the n
 that use the former one. The new acceptor does not participate until the transfer is complete.
 docs/internals/protocol.md#membership-changes has the argument.
 
-The new acceptor inherits these votes: it reports them to proposers, but never to learners. Slots that members have
-truncated have no votes. So this node's replica needs a snapshot of those slots before the acceptor may vote.
+The new acceptor inherits these votes: it reports them to proposers, but never to learners. Members keep no votes for
+the slots that they have truncated. So this node's replica needs a snapshot of those slots before the acceptor may vote.
 """
 
 from collections.abc import Iterable
@@ -143,11 +143,11 @@ class StateTransfer:
         self._stores: dict[str, str] = {}
 
     def keeps_out_of(self, group: str) -> bool:
-        """Return False: abstentions take effect after the restart, and the store does not vote before then."""
+        """Return False. The store votes in no group until the restart, and abstentions take effect only then."""
         return False
 
     def reload(self, store_reader: StoreReader) -> None:
-        """Do nothing, because there is no refresh."""
+        """Do nothing, because a new member has no `refresh` role that writes to the store."""
 
     def remember_foreign_cluster(self, *, is_refused: bool = False) -> tuple[PeerStore, ...]:
         """Return no record, because a new member never bootstraps a cluster."""
@@ -225,11 +225,11 @@ class StateTransfer:
         return effects + self._advance()
 
     def _refetch_suspected(self) -> None:
-        """Request the last page again from the suspected members.
+        """Request the last page again from the members whose stores may be stale.
 
-        Another member has just sent its last page, and it might know that the suspected stores are stale. The pages are
-        refetched only once for each member that finishes, because under load there are always suspicions, and the
-        transfer must terminate.
+        Another member has just sent its last page, and that member might know that those stores are stale. The pages
+        are refetched only once for each member that finishes, because under load some store is always suspected, and
+        the transfer must terminate.
         """
         self._sources += sorted(self.answered_by & self._suspected)
         self.answered_by -= self._suspected
@@ -265,7 +265,7 @@ class StateTransfer:
         return Effects(send=sends, timers=(timer,))
 
     def _replica_answered(self, source: str, page: SnapshotPage) -> Effects:
-        """Continue once this node's replica shows a snapshot that covers the truncated slots."""
+        """Continue the transfer once this node's replica reports a snapshot that covers the truncated slots."""
         is_awaited = self._awaits_replica and source == self._node
         if not is_awaited or page.slot < self._truncated_slot:
             return NOTHING
@@ -287,7 +287,7 @@ class StateTransfer:
                 )
 
     def _new_records(self, page: StatePage) -> Iterable[Record]:
-        """Yield records for everything in the page that is new, or higher than in this store.
+        """Yield records for everything in the page that this store lacks, or has only at a lower value.
 
         The promise is also raised to the highest vote, because a vote is also a promise of its ballot.
         """
@@ -328,8 +328,8 @@ class StateTransfer:
     def _conflicting_vote(self, vote: GroupVote) -> Record:
         """Abstain from a decree with votes for two values at one ballot.
 
-        No node can tell for which value the lost member voted. An acceptor cannot abstain from the log, so there
-        InvariantViolation stops the node.
+        No node can tell which value the lost member voted for. An acceptor cannot abstain from the log, so such a
+        conflict in the log raises InvariantViolation, which stops the node.
         """
         if not is_decree(vote.group):
             raise InvariantViolation(f"{vote.group}: votes for two values in slot {vote.slot} at {vote.ballot.shown}")
@@ -342,11 +342,11 @@ class Refresh(StateTransfer, Working):
     Suppose that three of five members have chosen a value. If one of the three is removed, every quorum of the
     remaining four still knows the value. After a second removal, a quorum of the remaining three might not. So a member
     takes no part in deciding the next change until it has refreshed. The quorum that decides that change then knows
-    every chosen value, as if its own members had voted for each. docs/internals/protocol.md#membership-changes has the
-    argument.
+    every chosen value, as if its own members had voted for those values. docs/internals/protocol.md#membership-changes
+    has the argument.
 
-    A page is compared with the store only when all promises and votes of the cycle are on disk. Before the next
-    message, the actor rebuilds its acceptors from the store. So no promise or vote ever goes backwards.
+    A page is compared with the store only when all promises and votes of the current event loop iteration are on disk.
+    Before the next message, the actor rebuilds its acceptors from the store. So no promise or vote ever goes backwards.
     """
 
     def __init__(
@@ -361,7 +361,7 @@ class Refresh(StateTransfer, Working):
         self.has_written = False
 
     def handle(self, source: str, message: StateTransferMessage) -> Effects:
-        """Defer a page until the end of the cycle, and handle other messages as a new member does."""
+        """Defer a page until the end of the event loop iteration. Handle other messages as a new member does."""
         if isinstance(message, StatePage):
             self.backlog.append((source, message))
             return NOTHING
@@ -371,7 +371,7 @@ class Refresh(StateTransfer, Working):
         return self._note_writes(super().handle(source, message))
 
     def work(self) -> Effects:
-        """Store the oldest deferred page. The actor calls this once the cycle's records are on disk."""
+        """Store the oldest deferred page. The actor calls this once all pending records are on disk."""
         return self._note_writes(super().handle(*self.backlog.pop(0)))
 
     def _note_writes(self, effects: Effects) -> Effects:

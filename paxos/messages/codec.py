@@ -1,7 +1,7 @@
 """The wire format: a frame holds an envelope, and the envelope holds messages.
 
-- A frame is one payload on a channel. Its header is `r`, `p`, the wire version, and 1 if it is signed. In a signed
-  frame a tag of 16 bytes follows, made from the channel and the envelope. The rest is the envelope in MessagePack.
+- A frame is one payload on a channel. Its header is `r`, `p`, the wire version, and 1 if it is signed. A signed frame
+  continues with a 16-byte tag, computed from the channel and the envelope. The rest is the envelope in MessagePack.
 - An envelope names its sender and holds messages, each tagged with its group, so groups can share a frame.
 - A *short frame* has a `Repeat` or an `AskOriginal` in place of the envelope (repeats.py). The last byte of its header
   is higher by 2 or by 4, and its fields follow each other without MessagePack.
@@ -86,7 +86,7 @@ class Envelope(Struct, frozen=True, array_like=True, gc=False):
 
 
 class Repeat(Struct, frozen=True, gc=False):
-    """A reference to the earlier frame with this digest. It stands for that frame, numbered `distance` higher."""
+    """Stands for the earlier frame with this digest, with its sequence number increased by `distance`."""
 
     digest: bytes
     distance: int
@@ -194,7 +194,7 @@ class Codec:
         )
 
     def _verified(self, frame: bytes, channel: str) -> bytes:
-        """Return the body of a signed frame. Raises MalformedError if its tag matches neither secret."""
+        """Return the body of a signed frame. Raises MalformedError if its tag matches no accepted secret."""
         tag = frame[_HEADER_BYTES : _HEADER_BYTES + _TAG_BYTES]
         body = frame[_HEADER_BYTES + _TAG_BYTES :]
         if hmac.compare_digest(tag, _tag(self._secret, channel, body)):
@@ -212,7 +212,7 @@ def _header(release: int, flags: int) -> bytes:
 
 
 def _tag(secret: bytes, channel: str, body: bytes) -> bytes:
-    """Return the tag of a frame's channel and body. No channel name contains a zero byte.
+    """Return the tag of a frame's channel and body. This relies on channel names containing no zero byte.
 
     The tag covers the channel. Otherwise an attacker could replay the frame on another channel, where its sequence
     number is still new.

@@ -47,7 +47,7 @@ class DecreesPage(Struct, frozen=True, array_like=True, tag=63, gc=False):
 
 
 class ForgetDecrees(Struct, frozen=True, array_like=True, tag=64, gc=False):
-    """The client asks every actor to forget the values of these decrees, which are decided."""
+    """The client asks every actor to forget the values of these decided decrees."""
 
     number: Slot
     names: Annotated[tuple[DecreeName, ...], Meta(max_length=NAME_COUNT)]

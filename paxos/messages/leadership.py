@@ -1,7 +1,7 @@
 """Messages by which a leader transfers leadership to another node.
 
-Like elections, they only decide which node campaigns and when. So a lost, duplicated or late message costs time, but
-never affects safety.
+Like elections, these messages only decide which node campaigns and when. So a lost, duplicated or late message costs
+time, but never affects safety.
 """
 
 from msgspec import Struct
@@ -14,8 +14,9 @@ class AskReady(Struct, frozen=True, array_like=True, tag=40, gc=False):
 
     The proposer replies once it has learned every slot below `chosen_through`, all of which are chosen.
 
-    A leader that looks for a successor because it cannot run some replicated classes names them in `broken_classes`.
-    Then only a proposer that can run more of them replies. Nodes before release 6 ignore the field.
+    A leader may look for a successor because it cannot run some replicated classes. It lists those classes in
+    `broken_classes`, and a proposer then replies only if it can run more of them. Nodes before release 6 ignore the
+    field.
     """
 
     ballot: Ballot

@@ -10,7 +10,7 @@ from redpaxos.paxos.members import Membership
 
 
 class StoreMismatch(Struct, frozen=True, array_like=True, tag=23, gc=False):
-    """A node reports to another that it has recorded a different store under that node's name.
+    """The sender reports that it has recorded a different store under the receiver's name.
 
     The store `found_store_id` must not participate.
     """
@@ -46,7 +46,7 @@ class Members(Struct, frozen=True, array_like=True, tag=52, gc=False):
 
 
 class AskState(Struct, frozen=True, array_like=True, tag=53, gc=False):
-    """A new acceptor asks a member for its promises and votes, from this group and slot on.
+    """A new acceptor asks a member for the member's promises and votes, starting at this group and slot.
 
     Groups come in order. An empty `group` stands for the first one.
     """
@@ -59,7 +59,7 @@ class GroupState(Struct, frozen=True, array_like=True, gc=False):
     """What an acceptor has promised in a group. Every slot below `chosen_through` is chosen.
 
     The acceptor no longer has votes for slots below `truncated_end`, even if it sent such votes on earlier pages. An
-    acceptor that `abstains` does not know what may be chosen in the group, so a new acceptor that learns from it must
+    acceptor that `abstains` does not know what may be chosen in the group, so a new acceptor that copies its state must
     abstain too.
     """
 
@@ -73,7 +73,7 @@ class GroupState(Struct, frozen=True, array_like=True, gc=False):
 class GroupVote(Struct, frozen=True, array_like=True, gc=False):
     """An acceptor's vote in a slot of a group.
 
-    The vote may be inherited from another acceptor, if this one joined as a replacement.
+    An acceptor that joined as a replacement may have inherited the vote from another acceptor.
     """
 
     group: GroupName

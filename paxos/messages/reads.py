@@ -10,8 +10,8 @@ class Read(Struct, frozen=True, array_like=True, tag=27, gc=False):
 
     - `linearizable`: the result reflects every write that was acknowledged before the query was sent.
     - Otherwise the node replies once it has executed every slot below `from_slot`.
-    - With `waits`, it replies once the machine has a result. A query that is resent with the same number waits only
-      once.
+    - With `waits`, the node replies once the machine has a result. A query that is resent with the same number does not
+      create a second wait.
     - `room_bytes` is the largest result that the client accepts, or 0 for no limit.
     """
 
@@ -56,13 +56,13 @@ class LeaderConfirmed(Struct, frozen=True, array_like=True, tag=30, gc=False):
 
 
 class ReadIndex(Struct, frozen=True, array_like=True, tag=31, gc=False):
-    """A replica asks the leader up to which slot it must execute before it can answer a linearizable read."""
+    """A replica asks the leader which slots must be executed before a linearizable read can be answered."""
 
     number: Slot
 
 
 class ReadIndexReply(Struct, frozen=True, array_like=True, tag=32, gc=False):
-    """The leader lets the replica answer its earlier reads once it has executed every slot below `end_slot`."""
+    """The leader's reply: the replica may answer its earlier reads after executing every slot below `end_slot`."""
 
     number: Slot
     end_slot: Slot

@@ -1,4 +1,4 @@
-"""Messages by which a store replaces a damaged copy of a chosen value (paxos/scrub/). Since release 7."""
+"""Messages for replacing a store's damaged copy of a chosen value (paxos/scrub/). Added in release 7."""
 
 from msgspec import Struct
 
@@ -16,7 +16,7 @@ class AskCopy(Struct, frozen=True, array_like=True, tag=125, gc=False):
 
 
 class LearnedRow(Struct, frozen=True, array_like=True, gc=False):
-    """A learned slot as stored: a ballot at which it was chosen, and its value, which may be purged."""
+    """A learned slot as stored: a ballot at which it was chosen, and its value, which may lack trimmed entries."""
 
     ballot: Ballot
     value: bytes

@@ -2,11 +2,11 @@
 
 In an idle cluster, each heartbeat and heartbeat response differs from an earlier one only in its sequence number. So
 the sender publishes a *repeat*, which refers to that earlier frame, its *original*, by a digest. The receiver rebuilds
-the whole envelope from the original before it checks it. So the checks and the roles see the same input as without
-repeats.
+the whole envelope from the original before validating the envelope. So the checks and the roles see the same input as
+without repeats.
 
-A receiver that lacks the original, because it has just started or a frame was lost, requests it. The sender then
-immediately resends its last message as a new original.
+A receiver may lack the original, because the receiver has just started or a frame was lost. It then requests the
+original. The sender immediately resends its last message as a new original.
 
 A repeat has nine bytes, so most of the idle traffic consists of channel names. Two thirds of that traffic are the
 leader's heartbeats, which go to six actors in a cluster of three.
@@ -101,7 +101,7 @@ class SentOriginals:
     def forget(self, request: AskOriginal) -> LastRepeat | None:
         """Forget all originals on the channel of the requested original, and return that channel's last repeat.
 
-        Return None if the original is not this actor's or is already forgotten, so that repeated requests get one
+        Return None if the original is not this actor's or is already forgotten, so that repeated requests get only one
         reply.
         """
         channels = [each.channel for each in self._originals.values() if each.digest == request.digest]

@@ -8,7 +8,7 @@ from redpaxos.paxos.ballot import Slot
 class SnapshotSaved(Struct, frozen=True, array_like=True, tag=55, gc=False):
     """The replica announces to every node that a snapshot of the state before `saved_slot` is on its disk.
 
-    The slots below `truncated_end` are not needed any more to restore its state.
+    The slots below `truncated_end` are no longer needed to restore the replica's state.
     """
 
     saved_slot: Slot
@@ -20,7 +20,7 @@ class NoReplica(Struct, frozen=True, array_like=True, tag=120, gc=False):
 
 
 class AskSnapshot(Struct, frozen=True, array_like=True, tag=56, gc=False):
-    """A replica asks another one for part `number` of its snapshot of `slot`, from byte `begin` on.
+    """A replica asks another replica for part `number` of the snapshot of `slot`, starting at byte `begin`.
 
     If `slot` is 0, every replica that has a snapshot of `from_slot` or of a later slot answers with the first part.
     """
@@ -52,7 +52,7 @@ SnapshotMessage = SnapshotSaved | NoReplica | AskSnapshot | SnapshotPage
 class StateDigest(Struct, frozen=True, array_like=True, tag=47, gc=False):
     """The replica sends the leader a digest of its state after this slot.
 
-    `is_unconfirmed` flags an unchecked copy of another replica's state.
+    `is_unconfirmed` is true if the state was copied from another replica and has not yet matched a majority's digest.
     """
 
     slot: Slot
@@ -63,7 +63,7 @@ class StateDigest(Struct, frozen=True, array_like=True, tag=47, gc=False):
 class AskCheck(Struct, frozen=True, array_like=True, tag=90, gc=False):
     """The replica asks the leader to compare the replicas, because a command raised an exception in this slot.
 
-    Release 4 added it.
+    Added in release 4.
     """
 
     slot: Slot

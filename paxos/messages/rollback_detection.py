@@ -1,6 +1,6 @@
-"""The messages of paxos/rollback_detection/, which defines their terms. They need release 4.
+"""Messages that detect stale and cloned stores. They need release 4, and paxos/rollback_detection/ defines the terms.
 
-They are sent in separate frames without a sequence number. Each may be duplicated.
+They are sent in separate frames without a sequence number. Any of them may arrive more than once.
 """
 
 from typing import Annotated
@@ -21,7 +21,7 @@ class LookForTwin(Struct, frozen=True, array_like=True, tag=100, gc=False):
 
 
 class TwinFound(Struct, frozen=True, array_like=True, tag=101, gc=False):
-    """An actor notifies its clone, which has this incarnation, that the clone started later."""
+    """An actor tells the clone with this incarnation that the clone is the later of the two processes."""
 
     incarnation: Slot
 
@@ -41,9 +41,10 @@ class CheckMarks(Struct, frozen=True, array_like=True, tag=103, gc=False):
 
 
 class MarksChecked(Struct, frozen=True, array_like=True, tag=104, gc=False):
-    """The store confirms a CheckMarks.
+    """The reply to CheckMarks: the store has reached the requested write positions.
 
-    The reply includes the store's own position, with a long trail, and the positions that it has recorded.
+    The reply includes the store's own position, with the timestamps of many recent writes. It also includes the
+    positions that the store has recorded for other stores.
     """
 
     number: Slot

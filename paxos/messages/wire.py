@@ -32,7 +32,7 @@ from redpaxos.paxos.values import Append, CloseSession, Command, Entry, OpenSess
 class Prepare(Struct, frozen=True, array_like=True, tag=1, gc=False):
     """1a: The proposer asks the acceptors to promise this ballot for every slot.
 
-    The proposer also asks for their votes from `first_slot` on.
+    The proposer also asks for their votes, starting at `first_slot`.
     """
 
     ballot: Ballot
@@ -40,7 +40,7 @@ class Prepare(Struct, frozen=True, array_like=True, tag=1, gc=False):
 
 
 class Vote(Struct, frozen=True, array_like=True, gc=False):
-    """A value that an acceptor voted for in a slot, and the ballot at which it did."""
+    """A value that an acceptor voted for in a slot, and the ballot of that vote."""
 
     slot: Slot
     ballot: Ballot
@@ -122,7 +122,7 @@ class Echo(Struct, frozen=True, array_like=True, tag=7, gc=False):
 class Probe(Struct, frozen=True, array_like=True, tag=8, gc=False):
     """A pre-vote: a node asks the acceptors whether they see a live leader.
 
-    A learner without a leader also sends it, to find out what is chosen.
+    A learner without a leader also sends a Probe, to find out which slots are chosen.
     """
 
     number: Slot
@@ -131,7 +131,7 @@ class Probe(Struct, frozen=True, array_like=True, tag=8, gc=False):
 class ProbeReply(Struct, frozen=True, array_like=True, tag=9, gc=False):
     """The acceptor's reply to a pre-vote: whether it sees a leader, and the highest ballot that it knows.
 
-    `priority` is the priority of the proposer on its node, or 0 if there is none.
+    `priority` is the priority of the proposer on the acceptor's node, or 0 if there is none.
     """
 
     number: Slot
@@ -145,16 +145,16 @@ class ProbeReply(Struct, frozen=True, array_like=True, tag=9, gc=False):
 
 
 class AskChosen(Struct, frozen=True, array_like=True, tag=10, gc=False):
-    """A learner asks another one for the chosen values from this slot on."""
+    """A learner asks another learner for the chosen values, starting at this slot."""
 
     first_slot: Slot
     wants_numberings: bool = False
 
 
 class ChosenPage(Struct, frozen=True, array_like=True, tag=11, gc=False):
-    """The learner sends the chosen values from `first_slot` on, each with its ballot.
+    """The learner sends the chosen values starting at `first_slot`, each with its ballot.
 
-    `end` is the first slot that it has not learned.
+    `end` is the first slot that the sender has not learned.
 
     `truncated_slots` lists the gaps in the page, each as the first missing slot and the next slot that is present.
     """
@@ -214,7 +214,7 @@ class FindLeader(Struct, frozen=True, array_like=True, tag=14, gc=False):
     """The client asks the proposers which node leads.
 
     `needed_release` is the cluster version that the client is waiting for, if any. `leaving` lists members that the
-    client is about to remove or replace. If they are silent, an upgrade is finalized without them.
+    client is about to remove or replace. If those members do not respond, an upgrade is finalized without them.
     """
 
     needed_release: Slot = 1
@@ -256,7 +256,7 @@ class SubmitAppend(Struct, frozen=True, array_like=True, tag=107, gc=False):
 
     @property
     def commands(self) -> tuple[Append]:
-        """Return the append, in the form that a Submit has."""
+        """Return the append as a one-item tuple, like `Submit.commands`."""
         return (self.append,)
 
 
@@ -272,10 +272,10 @@ class Query(Struct, frozen=True, array_like=True, tag=17, gc=False):
 
 
 class Outcome(Struct, frozen=True, array_like=True, tag=18, gc=False):
-    """The proposer reports the outcome of the command with this id. `entries` has the chosen entry if it is DONE.
+    """The proposer reports the outcome of the command with this id. For DONE, `entries` has the chosen entry.
 
     `leader` is the node to try next after REDIRECT, and a hint otherwise. `attempts` lists the attempts that this
-    outcome applies to. After NOT_DONE or REDIRECT they can no longer take effect.
+    outcome applies to. After NOT_DONE or REDIRECT those attempts can no longer take effect.
     """
 
     id: str
@@ -289,7 +289,7 @@ class Outcome(Struct, frozen=True, array_like=True, tag=18, gc=False):
 
 
 class ReadLog(Struct, frozen=True, array_like=True, tag=19, gc=False):
-    """The client asks one learner for the entries from this revision on.
+    """The client asks one learner for the entries starting at this revision.
 
     With `waits`, the learner replies once there is such an entry. The response has the same `number`.
     """
@@ -302,7 +302,7 @@ class ReadLog(Struct, frozen=True, array_like=True, tag=19, gc=False):
 class LogPage(Struct, frozen=True, array_like=True, tag=20, gc=False):
     """The learner sends a page of consecutive entries.
 
-    `end_revision` is the first revision that it has not executed.
+    `end_revision` is the first revision that the learner's node has not executed.
     """
 
     number: Slot

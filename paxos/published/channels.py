@@ -127,7 +127,7 @@ def reply_channel(name: str) -> str:
 def check_size(payload: bytes, value_bytes: int) -> None:
     """Raise MalformedError if the proposal is too long to hold a valid value.
 
-    Decoding it could stall every node for a second.
+    Decoding such a proposal could stall every node for a second.
     """
     if len(payload) > value_bytes + _OVERHEAD_BYTES:
         raise MalformedError(
@@ -146,7 +146,8 @@ def parse_proposal(payload: bytes, release: int = APPEND_RELEASE) -> tuple[str, 
 def parse_plain(payloads: Sequence[bytes], value_bytes: int, release: int) -> JsonCommands | None:
     """Parse proposals that each have one value and an id, several times as fast as parse_request() does.
 
-    Return None if any payload is something else, or may be invalid. The caller must then use parse_request() on each.
+    Return None if any payload is another kind of request, or may be invalid. The caller must then pass each payload to
+    parse_request().
     """
     if release < REPLY_RELEASE or max(map(len, payloads)) > value_bytes:
         return None
@@ -308,7 +309,7 @@ def check_machine(name: str) -> str:
 
 
 def _check_text(kind: str, text: str) -> str:
-    """Return the text. Raise MalformedError if UTF-8 cannot encode it, as with an unpaired surrogate."""
+    """Return the string unchanged. Raise MalformedError if UTF-8 cannot encode it, as with an unpaired surrogate."""
     try:
         text.encode()
     except UnicodeEncodeError as error:
@@ -317,7 +318,7 @@ def _check_text(kind: str, text: str) -> str:
 
 
 def check_json(text: bytes) -> bytes:
-    """Return the text. Raise MalformedError unless it is a single JSON value that every reader can parse."""
+    """Return the string. Raise MalformedError unless it is a single JSON value that every reader can parse."""
     return _check_json(text, text.count(b"[") + text.count(b"{"))
 
 
@@ -381,7 +382,7 @@ def why_not_json(content: bytes) -> str:
 
 
 def _why_not_long_json(content: bytes) -> str:
-    """Return msgspec's syntax error, which needs no extra memory to find, or "" if the syntax is valid."""
+    """Return msgspec's syntax error, or "" if the syntax is valid. This check needs no extra memory."""
     try:
         msgspec.json.decode(content, type=Raw)
     except msgspec.MsgspecError as error:
@@ -522,7 +523,7 @@ def chosen_text(group: str, entry: Entry, *, repeated: bool = False) -> bytes:
 
 
 def chosen_texts(group: str, entries: Iterable[Entry]) -> list[bytes]:
-    """Return chosen_text() of each entry, without a Python call for each."""
+    """Return what chosen_text() would for each entry, but avoid one Python function call per entry."""
     decree = decree_name(group)
     texts = [
         _ChosenText(group, each.slot, each.revision, each.id or None, Raw(each.value), each.ballot, decree, each.count)
@@ -532,14 +533,14 @@ def chosen_texts(group: str, entries: Iterable[Entry]) -> list[bytes]:
 
 
 def _depth(text: bytes) -> int:
-    """Return the nesting depth of a JSON text. Brackets inside strings do not count."""
+    """Return the nesting depth of a JSON document. Brackets inside strings do not count."""
     # Each bracket becomes a byte of +1 or -1, so the running sum is the depth.
     steps = (memoryview(piece.translate(_STEPS, _OTHERS)).cast("b") for piece in outside_strings(text))
     return max(accumulate(chain.from_iterable(steps)), default=0)
 
 
 def outside_strings(text: bytes) -> Iterator[bytes]:
-    """Yield a JSON text without its strings, in pieces, so that a text of any size takes little memory."""
+    """Yield a JSON document in pieces, omitting its strings. This takes little memory for input of any size."""
     open_escape = b""  # A trailing backslash from the previous piece.
     quote_count = 0
     for start in range(0, len(text), _PIECE_BYTES):

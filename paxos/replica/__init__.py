@@ -22,10 +22,10 @@ Terms:
 
 - A *digest* is a checksum by which replicas compare their log, results and state.
 - The *log clock* counts the milliseconds during which the cluster has had a leader.
-- A client *settles* a result by acknowledging it to its session.
+- A client *settles* a result by acknowledging the result in its session.
 - A snapshot consists of numbered *parts*. Its *origin* identifies the store and the machines that it belongs to.
 - A *position* is a slot at which the log may be truncated. The replica records one at regular byte intervals.
-- A replica is *without state* while it can rebuild the state from neither its snapshot nor its log.
+- A replica is *without state* if it cannot rebuild the state from its snapshot or its log.
 - *Garbage* is deleted state that a machine frees later. The state machine interface calls it *leftovers*.
 - For a replicated class, the log contains *changes*. Before release 5 it contained *old calls*, which every replica ran
   to produce the class's *old state*. The *conversion* is the change that replaces that state.

@@ -83,7 +83,7 @@ class Appender:
         """Return the entries with the command's id, or nothing if the id is unused or has expired.
 
         If a trimmed entry's digest matches this command's value, the returned entry contains that value, so the client
-        can see that its own value was chosen.
+        can see that the value it proposed was chosen.
         """
         if not command.id:
             return ()
@@ -131,7 +131,7 @@ class Appender:
 
 
 def _recognized(entries: tuple[Entry, ...], command: LogCommand) -> tuple[Entry, ...]:
-    """Return trimmed entries, replacing each digest with the command's value if the two match."""
+    """Return copies of trimmed entries, with the command's value in place of each digest that matches that value."""
     values = [entry.value or NO_DIGEST for entry in entries]
     if len(entries) == len(command.values):
         is_same = trimmed_values(values) == trimmed_values(command.values)

@@ -3,12 +3,13 @@
 The leader periodically adds a digest request to a batch. Each replica that executes the batch sends the leader a digest
 of its state. The leader writes the majority's digest to the log, and a replica with a different digest stops. A leader
 whose state differs stops immediately. A leader whose log differs stops only when it executes the majority's digest,
-like any replica. A restart does not repair a log, so the restarted node must stop at that slot again instead of
-leading. The leader also stops if several consecutive checks find no majority.
+like any replica. The digest has to be in the log first because a restart does not repair a log: the restarted node must
+stop at that slot again instead of leading. The leader also stops if several consecutive checks find no majority.
 
 An idle cluster has no batch to carry the request. So if a user-defined machine was called and then stays idle for one
-period, the leader proposes a standalone check. It repeats that check only if replicas differ without a majority. No
-later check would cover a slow replica, so this check counts late digests until it finds a majority.
+period, the leader proposes a standalone check. It repeats that check only if replicas differ without a majority. In an
+idle cluster no later check would include a slow replica, so the standalone check accepts late digests until it finds a
+majority.
 
 Which replicas count:
 - Only members, if at least two of them respond.
@@ -17,9 +18,9 @@ Which replicas count:
   same digest.
 
 A command that raises an exception triggers a check immediately, because it may have raised on only one replica:
-- The leader replies to the caller once a majority of the members has the leader's digest. Members may be down or have
-  no replica, so the leader also replies if the check ends and no replica differs. That does not apply if all other
-  replicas have stopped responding since the previous check.
+- The leader replies to the caller once a majority of the members has reported the same digest as the leader. Members
+  may be down or have no replica, so the leader also replies if the check ends and no replica differs. That does not
+  apply if all other replicas have stopped responding since the previous check.
 - A follower keeps requesting a check until the log has confirmed its digest, so a diverged follower stops even if the
   cluster is idle.
 """
@@ -85,7 +86,7 @@ class _IdlePeriod(Struct):
 
 
 class ConsistencyCheck(Observing):
-    """The log's consistency check on one node: reports its digests, and compares all digests while the node leads."""
+    """Reports this replica's digests to the leader, and compares the digests of all replicas while this node leads."""
 
     handles = get_args(ConsistencyCheckMessage)
     observes = Executed
@@ -251,7 +252,7 @@ class ConsistencyCheck(Observing):
         return effects + self._propose_check()
 
     def _compare_digests(self, *, is_urgent: bool) -> Effects:
-        """Find the majority's digest, now that every replica had time to report."""
+        """Find the majority's digest, now that every replica has had time to report."""
         self._is_checking = False
         confirmed = self._digests
         reported = self._digests | self._unconfirmed_digests
@@ -290,12 +291,12 @@ class ConsistencyCheck(Observing):
         return self._reply_to_callers() + sending_local(Propose((majority,)) if is_urgent else Piggyback(majority))
 
     def _confirm_copies(self, reported: dict[str, int], *, is_urgent: bool) -> Effects:
-        """Confirm restored replicas, if every member has reported the same digest."""
+        """Accept the state of replicas that copied a snapshot, provided that every member reported the same digest."""
         is_unanimous = len(reported) > 1 and self._members <= reported.keys() and len(set(reported.values())) == 1
         return self._announce(reported[self._node], is_urgent=is_urgent) if is_unanimous else NOTHING
 
     def _count_no_majority(self, confirmed: dict[str, int]) -> Effects:
-        """Count a check in which replicas differ without a majority. Stop the node after several consecutive ones."""
+        """Count a check in which replicas differ without a majority. Stop the node after several in a row."""
         self._undecided_count += 1
         if self._undecided_count < _MAX_UNDECIDED:
             # An idle cluster also needs another check.

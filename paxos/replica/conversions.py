@@ -1,7 +1,8 @@
-"""Orders the changes of each replicated class relative to its old calls, until the class is converted.
+"""Orders the changes of a replicated class relative to its logged calls, until the class is converted to tables.
 
-The leader computes a change from its current state. If an old call reaches the log before that change, the change would
-undo the call, so every replica drops the change as stale (paxos/machines/classes/stored.py).
+An *old call* is a call that the log carries itself, as before release 5, and that every replica runs. The leader
+computes a change from its current state. If an old call reaches the log before that change, the change would undo the
+call, so every replica drops the change as stale (paxos/machines/classes/stored.py).
 """
 
 from collections.abc import Mapping

@@ -5,7 +5,7 @@ later batch may contain the majority's digest for that slot, and a replica with 
 that replays its log compares only the results, because another version of a machine may compute its digest differently.
 
 Since CHECKSUM_RELEASE, a running hash also covers the log: the revisions and the chosen value of each slot with
-entries. A replay recomputes this hash from the stored slots and compares it too. It occupies separate bits of a
+entries. A replay recomputes this hash from the stored slots and compares it too. The hash occupies separate bits of a
 requested digest, because a diverged log and a diverged state need different repairs.
 
 If a command's result is an exception, the digest includes only its type (paxos/machines/raised.py).
@@ -40,7 +40,7 @@ _RAISED_PREFIX = b"\xffraised\0"
 
 
 class Digests:
-    """The digests of one replica, and how far the log has confirmed them."""
+    """The digests of one replica, and the slot up to which they have matched the majority's."""
 
     def __init__(self, machines: Mapping[str, Machine], initial_digests: Mapping[str, int]) -> None:
         self._machines = machines
@@ -86,7 +86,7 @@ class Digests:
             self.of_log = zlib.crc32(entries, self.of_log)
 
     def after(self, slot: int) -> int:
-        """Return the digest that was taken after this slot, or 0 if the slot requested none or is not recent."""
+        """Return the digest that was taken after this slot, or 0 if the slot requested no digest or is too old."""
         return self._by_slot.get(slot, 0)
 
     def take(self, slot: int, sessions: Sessions) -> None:

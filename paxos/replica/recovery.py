@@ -5,8 +5,8 @@ leader, recovery takes the vote with the highest ballot in each subsequent slot 
 2.2). It stops at the first slot without a vote, because slots are executed in order and a state with a gap never
 existed.
 
-The value of such a vote might never be chosen, so it is executed only on a copy of a stopped node's files or of a
-running replica.
+The value of such a vote might never be chosen, so the value is executed only on a copy: either a copy of a stopped
+node's files, or a copy of a running replica.
 """
 
 from bisect import bisect_left
@@ -37,7 +37,7 @@ _ENTRY_BYTES = 64
 
 
 def highest_votes(votes: Iterable[_VoteT], first_slot: int) -> list[_VoteT]:
-    """Return the vote with the highest ballot in each slot from `first_slot` on, up to the first slot without one."""
+    """Return the vote with the highest ballot in each slot, from `first_slot` up to the first slot without a vote."""
     highest = {vote.slot: vote for vote in sorted(votes, key=attrgetter("ballot"))}
     found: list[_VoteT] = []
     while vote := highest.get(first_slot + len(found)):
@@ -46,9 +46,10 @@ def highest_votes(votes: Iterable[_VoteT], first_slot: int) -> list[_VoteT]:
 
 
 def unchecked_batch(value: bytes) -> Batch:
-    """Return a slot's batch without its majority digests, which a replica copy might be unable to check.
+    """Return a copy of a slot's batch with the majority digests removed.
 
-    The copy can lack the necessary machines or digests.
+    A copy of a replica might be unable to check those digests, because it can lack the necessary machines or its own
+    earlier digests.
     """
     batch = decode_batch(value)
     return replace(batch, actions=tuple(action for action in batch.actions if not isinstance(action, MajorityDigest)))

@@ -40,7 +40,7 @@ class SessionLeases:
         self._known_count = sessions.opened_count
 
     def renew(self, number: int) -> bool:
-        """Renew a session's lease. Return False if the session has ended or its expiry may already be in the log."""
+        """Renew a session's lease. Return False if the session has ended, or if its expiry may already be logged."""
         session = self._sessions.find(number)
         # A proposed expiry remains valid until an operation moves `ends_at`.
         if session is None or self._expired.get(number) == session.ends_at:
@@ -49,7 +49,7 @@ class SessionLeases:
         return True
 
     def has_work(self, now: int) -> bool:
-        """Return whether find_expired() has anything to do. In most cycles it does not."""
+        """Return whether find_expired() has anything to do. Usually it does not."""
         checks = self._next_checks
         # With no sessions the call is cheap, and the first call records the start of the term.
         if not checks or checks[0][0] <= now:

@@ -2,11 +2,11 @@
 
 The log opens and ends sessions, so every replica ends one at the same slot. A session ends when its client closes it,
 or when the leader has seen no activity for the session's timeout (paxos/replica/session_leases.py). No session expires
-while there is no leader. The log clock is the highest timestamp of any batch so far; a leader advances it by the time
-that it has led.
+while there is no leader. The log clock is the highest timestamp of any batch so far; a leader advances the clock by the
+time spent as leader.
 
-The client numbers its operations. A session keeps the unsettled results, and returns the same result for a retried
-operation. Unsettled results are limited:
+The client numbers its operations. A session keeps each result until the client acknowledges it, and returns the same
+result for a retried operation. Unacknowledged results are limited:
 - If a session exceeds KEPT_RESULT_BYTES, its operations are refused. If it exceeds KEPT_RESULT_COUNT, it ends.
 - If all sessions together exceed ALL_KEPT_RESULT_BYTES, the largest session ends.
 Ongaro, "Consensus: Bridging Theory and Practice", section 6.3.
@@ -119,7 +119,7 @@ class Sessions:
         self.clock = max(self.clock, timestamp)
 
     def expire(self, number: int, ends_at: int) -> None:
-        """Expire an inactive session, unless an operation has extended it since the leader proposed the expiry."""
+        """Expire an inactive session, unless an operation has extended it since the expiry was proposed."""
         session = self._sessions.get(number)
         if session is not None and session.ends_at == ends_at:
             self.close(number)
@@ -181,7 +181,7 @@ class Sessions:
         return tuple({session.client: None for session in islice(reversed(self._sessions.values()), count)})
 
     def enter(self, operations: Operations, *, is_late: bool = False) -> Session | None:
-        """Extend the operations' session, drop its acknowledged results, and return it. Return None if it has ended.
+        """Extend the operations' session and drop its acknowledged results. Return the session, or None if it ended.
 
         `is_late` is true if a deposed leader proposed the operations. The log clock does not advance in that case, but
         the session is still extended by a millisecond, which invalidates any `ExpireSession` proposed earlier.

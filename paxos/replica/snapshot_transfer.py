@@ -2,9 +2,9 @@
 
 A replica is without state if other nodes have truncated slots that it missed, if it lost its snapshot, or if its
 version of a class is incompatible with the slots before that class's conversion (paxos/machines/classes/stored.py). Its
-node still learns chosen values, votes and serves reads of the log, but neither executes commands nor leads. It requests
-a snapshot from the other replicas and stores it part by part, and the node then restarts from it. Ongaro, "Consensus:
-Bridging Theory and Practice", section 5.
+node still votes, learns chosen values and serves reads of the log, but neither executes commands nor leads. The replica
+requests a snapshot from the other replicas and stores it part by part. The node then restarts from that snapshot.
+Ongaro, "Consensus: Bridging Theory and Practice", section 5.
 
 A page carries a chunk of one part, and only the last part has a digest. A snapshot is identified by its slot. The first
 request, for slot 0, is sent to all replicas and asks for the first page of any snapshot that reaches `from_slot`. Each

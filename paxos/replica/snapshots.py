@@ -1,7 +1,7 @@
 """Saves snapshots of a replica's state, and restores the state after a restart.
 
 The machines live in memory. The replica periodically saves a snapshot of them, part by part, while it continues
-executing. A restart therefore replays only the log after the snapshot, and the log before it can be truncated.
+executing. A restart therefore replays only the log after the snapshot, and the earlier slots can be truncated.
 """
 
 from msgspec import Struct
@@ -38,14 +38,15 @@ class Restart(Struct, frozen=True):
 def _called_machines(origin: Origin, restored: Executor) -> set[str]:
     """Return the machines that were called before a snapshot.
 
-    Release 4 snapshots do not record this. For them, return the machines that are no longer in their initial state.
+    Release 4 snapshots do not record which machines were called. For such a snapshot, return the machines that are no
+    longer in their initial state.
     """
     unused = restored.unused_machines() if origin.unused_machines is None else origin.unused_machines
     return set(origin.machines).difference(unused)
 
 
 def _check_removed_machines(origin: Origin, executor: Executor) -> None:
-    """Raise RestoreFailedError if this node lacks one of the snapshot's machines, and a later slot calls it.
+    """Raise RestoreFailedError if a later slot calls a machine that is in the snapshot but not on this node.
 
     This check covers the machines that had never been called when the snapshot was taken.
     """
@@ -83,7 +84,7 @@ class Snapshots:
 
     @property
     def durable_slot(self) -> int:
-        """Everything below this slot is in a snapshot that is synced to disk."""
+        """The slot below which everything is in a snapshot that is synced to disk."""
         return max(self._restored_slot, self._store_reader.snapshot_file.durable_slot)
 
     def is_unconfirmed(self, executor: Executor) -> bool:
@@ -104,8 +105,9 @@ class Snapshots:
     def begin_saving(self, executor: Executor, end_slot: int) -> Effects:
         """Start saving the state before `end_slot`, unless a snapshot is in progress or a machine has much garbage.
 
-        A snapshot would have to free all garbage in one step. Each saved snapshot is verified. A failure does not
-        prevent the next snapshot, because the verification might simply have run out of memory.
+        A snapshot would have to free all garbage in one step, which would pause the node. Each saved snapshot is
+        verified. A failure does not prevent the next snapshot, because the verification might simply have run out of
+        memory.
         """
         is_being_written = self._snapshot_writer is not None or self.has_just_saved
         if is_being_written or self._store_reader.snapshot_file.is_syncing:

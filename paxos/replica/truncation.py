@@ -7,12 +7,13 @@ for longer copies a snapshot (paxos/replica/snapshot_transfer.py). The acceptor 
 these slots, and an acceptor without a replica follows the leader. Chandra, Griesemer, Redstone, "Paxos Made Live"
 (2007), section 5.5. docs/internals/protocol.md#snapshots-and-truncation explains why nothing is lost.
 
-A non-member can leave permanently at any time. So its snapshot counts only briefly after each report, if at all. A
-non-member therefore repeats its report while the log grows.
+A non-member can leave permanently at any time. So its snapshot counts towards that number only for a short time after
+each report, if at all. A non-member therefore repeats its report while the log grows.
 
-Another version of a replicated class would compute different results for its old calls. The slots with those calls are
-therefore deleted right after the conversion, even in an idle cluster. Each node saves a snapshot, and repeats its
-report until it is allowed to truncate. A new member then copies the state and runs no old calls.
+Before release 5, the log carried the calls of a replicated class (*old calls*). Another version of the class would
+compute different results for them. The slots with those calls are therefore deleted right after the class is converted,
+even in an idle cluster. Each node saves a snapshot, and repeats its report until it is allowed to truncate. A new
+member then copies the state and runs no old calls.
 
 The slots before a compaction (compaction.py) are deleted in the same way, because executing them would load the deleted
 state back into memory. Both kinds of slot are *obsolete*.
@@ -88,7 +89,7 @@ class Truncation(Observing):
         return max(self._replica.executor.conversions.old_calls_end, self._replica.executor.compacted_end)
 
     def handle(self, source: str, message: TruncationMessage) -> Effects:
-        """Record the snapshots of other nodes, and truncate the log when the replica reaches a new position."""
+        """Record the snapshots of other nodes, and truncate the log when the replica reaches a truncation point."""
         if isinstance(message, SnapshotSaved):
             return self._record_report(source, message)
         if isinstance(message, NoReplica):
@@ -138,7 +139,7 @@ class Truncation(Observing):
         return effects + sending(source, SnapshotSaved(self._snapshots.durable_slot, self._truncated_slot))
 
     def _truncate_obsolete(self) -> Effects:
-        """Save a snapshot that covers the obsolete slots, and truncate them once enough nodes have one."""
+        """Save a snapshot that covers the obsolete slots, and truncate them once enough nodes have such a snapshot."""
         end_slot = self._obsolete_end
         saving = self._replica.begin_saving() if self._snapshots.saved_slot < end_slot else NOTHING
         truncated_slot = self._truncated_slot
@@ -177,7 +178,7 @@ class Truncation(Observing):
         return self._node not in self._members or lacks_replicas
 
     def _forget_old_reports(self) -> None:
-        """Discard the expired reports of non-members, which may have left."""
+        """Discard the expired reports of non-members, because those nodes may have left."""
         for node, reported_at in list(self._reported_at_milliseconds.items()):
             if self._time.milliseconds > reported_at + _FRESH_MILLISECONDS:
                 del self._reported_at_milliseconds[node]

@@ -1,9 +1,9 @@
 """Finalize the upgrade to a later release through the log, once every node supports that release.
 
-Every message states which release its sender *offers*. When all members offer a later release, the leader requests a
-report from every node, because non-members rarely send messages. If all members respond, the leader proposes an
-`Upgrade` to the lowest offer. From that action on, replicas execute commands with the new release's semantics. A node
-of an older release cannot decode the action, so it never executes a later slot.
+Every message states which release its sender can run, the sender's *offer*. When all members offer a later release, the
+leader requests a report from every node, because non-members rarely send messages. If all members respond, the leader
+proposes an `Upgrade` to the lowest offer. From that action on, replicas execute commands with the new release's
+semantics. A node of an older release cannot decode the action, so it never executes a later slot.
 
 A member that is about to be removed or replaced need not respond. That member might be lost, and the membership change
 itself might require the later release.
@@ -13,10 +13,10 @@ That decision includes a release, so it finalizes an upgrade without using a slo
 because programs may expect their first value in slot 0. A cluster that has an id and an empty log upgrades after its
 first write, or when a client needs the release.
 
-The *bootstrap leader* is the first leader of a new cluster. It defers commands until the id is decided, so that none
-runs as release 1. It proposes the id, with the lowest offer, as soon as all members offer ID_RELEASE. After an election
-timeout, it needs offers only from as many members as it takes to start a cluster. If the leader sees a node older than
-ID_RELEASE, it stops waiting, because that node could not follow.
+The *bootstrap leader* is the first leader of a new cluster. It defers commands until the id is decided, so that no
+command runs with the semantics of release 1. It proposes the id, with the lowest offer, as soon as all members offer
+ID_RELEASE. After an election timeout, offers from just enough members to start a cluster are sufficient. If the
+leader sees a node older than ID_RELEASE, it stops waiting, because that node could not run the new release.
 """
 
 from collections.abc import Callable
@@ -50,7 +50,7 @@ _LEAVING_MILLISECONDS = 5000
 
 
 class ClusterUpgrade:
-    """Proposes the upgrade while this node leads, and records it when it is executed."""
+    """Proposes the upgrade while this node leads, and records the new release once the upgrade is executed."""
 
     handles = get_args(UpgradeMessage)
 
@@ -85,7 +85,7 @@ class ClusterUpgrade:
         self._heartbeat_count = 0
 
     def handle(self, source: str, message: UpgradeMessage) -> Effects:
-        """Check the offers at each heartbeat of this node, or record the upgrade."""
+        """At each heartbeat, check which releases the nodes can run. After an upgrade, record the new release."""
         match message:
             case Expired():
                 return self._expired(message.timer)

@@ -13,7 +13,7 @@ operations        proposes state machine operations within a session
 classes           runs the calls and reads of replicated classes
 queries           reads the state machines without writing to the log
 watches           reads the state machines when they change
-answers           builds the responses to queries and watches, and limits their size per cycle
+answers           builds the responses to queries and watches, and limits their size per event loop iteration
 log_pages         reads the log
 json_reads        reads the log over the JSON channels
 """

@@ -1,4 +1,4 @@
-"""Builds the responses to queries and watches, and limits how many bytes of them the actor sends per cycle."""
+"""Builds the responses to queries and watches, and limits the bytes sent per event loop iteration."""
 
 from collections.abc import Callable
 
@@ -19,7 +19,7 @@ Caller = tuple[str, int]
 
 
 class Answers:
-    """Queries the machines of one replica, and tracks the size of the current cycle's responses."""
+    """Queries the machines of one replica, and tracks the size of the responses in this event loop iteration."""
 
     def __init__(self, executor: Executor) -> None:
         self._executor = executor
@@ -28,11 +28,11 @@ class Answers:
 
     @property
     def has_room(self) -> bool:
-        """Whether this cycle may send more responses."""
+        """Whether more responses may be sent in this event loop iteration."""
         return self.sent_bytes < _CYCLE_BYTES
 
     def send(self, client: str, answer: Answer, room_bytes: int = 0) -> Send:
-        """Count a response and return the effect that sends it. If it exceeds `room_bytes`, only its size is sent."""
+        """Count a response and return its Send effect. A response larger than `room_bytes` is replaced by its size."""
         self.sent_bytes += QUERY_BYTES + len(answer.body)
         return Send(client, fitted(answer, room_bytes))
 

@@ -41,8 +41,8 @@ def has_value(command: LogCommand) -> bool:
 class Backlog:
     """Proposals in arrival order.
 
-    Once the backlog reaches `limit_bytes`, it keeps only the ids of new proposals, so that it can reject them later. It
-    keeps nothing beyond twice that size.
+    Once the backlog reaches `limit_bytes`, it keeps only the ids of new proposals, so that the node can reject those
+    proposals later. It keeps nothing beyond twice that size.
     """
 
     def __init__(self, limit_bytes: int) -> None:
@@ -72,7 +72,7 @@ class Backlog:
         return True
 
     def add_all(self, commands: tuple[LogCommand, ...], replies: tuple[str, ...]) -> bool:
-        """Add proposals with distinct, new ids. Add none and return False unless all of them fit."""
+        """Add proposals with distinct, new ids. If they do not all fit, add nothing and return False."""
         sizes = [_PROPOSAL_BYTES + size for size in map(add, map(action_size, commands), map(len, replies))]
         if self._size_bytes + sum(sizes) > self._limit_bytes:
             return False
@@ -108,7 +108,7 @@ class Backlog:
             self._removed_number = removed[-1].number
 
     def take(self) -> KeptProposal:
-        """Remove and return the oldest proposal, to propose it."""
+        """Remove and return the oldest proposal, so that the caller can propose it."""
         kept = self._pop_oldest()
         self._removed_number = kept.number
         return kept

@@ -2,7 +2,7 @@
 
 Each class has one runner on each node (paxos/machines/classes/runner.py), which runs one job at a time:
 - A job contains all pending reads and calls. It starts from the replica's state, so reads see only executed changes.
-- The leader adds calls only after executing the slots of earlier leaders, which may contain their results.
+- The leader adds calls only after executing the slots of earlier leaders, which may hold the results of those calls.
 - The leader proposes each change under its call's session and number, so a call takes effect once even if it is rerun.
 - The next job starts when these changes have been executed.
 
@@ -112,7 +112,7 @@ class ClassQueue:
         self.transfer_deadline = 0
 
     def try_loading(self) -> bool:
-        """Return whether `is_broken` is up to date. If it is not, a job will load the state."""
+        """Return whether `is_broken` is up to date. If it is not, schedule a job that tries to load the state."""
         has_nothing_to_load = self._machine.takes_calls or bool(self._machine.blueprint.why_missing)
         is_tried = self._tried_version == self._machine.version or self._context.time.milliseconds < self._tried_until
         self._needs_trial = not (has_nothing_to_load or is_tried)
@@ -220,7 +220,7 @@ class ClassQueue:
     def _begin_conversion(self) -> Effects:
         """Start a job that converts the whole old state to one change.
 
-        Calls and reads would interfere, so they wait.
+        Calls and reads would interfere with the job, so they wait until it ends.
         """
         self._job_began_at = self._context.time.milliseconds
         self._job_end_slot = self._executor.end_slot
@@ -229,7 +229,7 @@ class ClassQueue:
         return sending_local(RunJob(self._name, partial(_convert, self._name, self._machine.converter())))
 
     def _end_conversion(self, done: JobDone) -> Effects:
-        """Propose the conversion. If the old state cannot be stored, it stays for the rest of this term."""
+        """Propose the conversion. If the state cannot be stored, the class stays unconverted for this term."""
         self._is_converting = False
         if self._converted_use_count != self._machine.old_use_count:
             # An earlier call has run meanwhile, or the term has ended.
@@ -250,7 +250,7 @@ class ClassQueue:
         return sending_local(Propose(tuple(changes)))
 
     def _open_calls(self) -> list[bytes]:
-        """Drop the calls that have a result or no waiting client, and return the rest."""
+        """Drop the calls that already have a result or that no client is waiting for, and return the rest."""
         for call in self._take_calls():
             session = self._executor.sessions.find(call.session)
             if session is not None and session.awaits(call.number):
@@ -342,7 +342,7 @@ class ClassHandler(Flushing):
                 assert_never(message)
 
     def flush(self) -> Effects:
-        """Start the jobs that are due. This runs at the end of the cycle, before the proposer's flush."""
+        """Start the jobs that are due. This runs once per event loop iteration, before the proposer's flush."""
         is_leading = self._executor.end_slot >= self._ready_slot
         effects = NOTHING
         for queue in self.queues.values():

@@ -1,8 +1,9 @@
 """The fast path for an uncontested decree, from its proposal to its decision.
 
-Almost every decree is proposed once, at its first ballot (paxos/consensus/first_ballots.py), and needs none of its
-seven roles. This class returns the same effects as the roles would. If any other message arrives, it creates the roles
-and replays the earlier messages to them. It discards the resulting effects, which have already been applied.
+Almost every decree is proposed once, at its first ballot (paxos/consensus/first_ballots.py), and needs none of a
+decree's seven roles. The fast path returns the same effects as the roles would. If any other message arrives, the fast
+path creates the roles and replays the earlier messages to them. The effects of that replay are discarded, because they
+have already been applied.
 tests/properties/test_decree_fast_path.py compares both paths.
 
 A decree has only slot 0, and its entry has revision 1. The budget limits the total size of this node's pending decree
@@ -38,7 +39,7 @@ class RoleGroupMaker(Protocol):
 
 
 class DecreeFastPath(RoleGroup):
-    """Replaces a new decree's roles at the proposer that owns its first ballot."""
+    """Stands in for a new decree's roles, on the proposer that owns the decree's first ballot."""
 
     def __init__(
         self, group: str, context: NodeContext, ballot: Ballot, budget: DecreeBudget, make_role_group: RoleGroupMaker
@@ -89,7 +90,7 @@ class DecreeFastPath(RoleGroup):
         return self._all_roles().handle(source, message)
 
     def flush(self) -> Effects:
-        """End the cycle: propose the value, or send the decision to the learners."""
+        """At the end of an event loop iteration, propose the value or send the decision to the learners."""
         if self._role_group is not None:
             return self._role_group.flush()
         if self._submit is not None and not self._value:
@@ -109,7 +110,7 @@ class DecreeFastPath(RoleGroup):
         return not rejection_reason(command, self._context.settings)
 
     def _take(self, source: str, message: Submit) -> Effects:
-        """Keep the proposal until the end of the cycle, and persist that the first ballot is used."""
+        """Keep the proposal until flush(), and durably mark the first ballot as used."""
         self._client = source
         self._submit = message
         self._budget.left_bytes -= request_bytes(message.commands[0])
@@ -166,7 +167,7 @@ class DecreeFastPath(RoleGroup):
         )
 
     def _end(self) -> Effects:
-        """Send the decision to the other learners, and drop it from memory because the store now has it."""
+        """Send the decision to the other learners. The store now has the decision, so drop it from memory."""
         decided = Decided(self._ballot, 0, self._value)
         self._is_over = True
         self._submit = None

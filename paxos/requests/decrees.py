@@ -3,8 +3,8 @@
 Every client that proposes a value gets the chosen value, which may be another client's. A decree is a group that uses
 only slot 0. It has no leader, so any node may propose.
 
-Acceptors list the decrees, because any quorum of them has a vote for every decided decree, whereas no single learner
-has to know them all.
+Listings come from the acceptors, because any quorum of acceptors has a vote for every decided decree. No single learner
+is guaranteed to know every decree.
 
 The decision is the group's only entry, with revision 1. *Forgetting* a decree removes that entry, and the decree is
 never decided again. Pending requests fail after the request timeout.
@@ -219,7 +219,7 @@ class DecreeHandler:
         return self._query(request) if command is None else self._propose(request, command)
 
     def _defer(self, request: WaitingRequest, *, answers: bool) -> Effects:
-        """Keep a proposal, to propose it here if no decision arrives soon. Only the first proposal starts the timer."""
+        """Keep a proposal for this node to propose if no decision arrives soon. Only the first one starts the timer."""
         if request in self._deferred:
             return NOTHING
         if len(self._deferred) >= _DEFERRED_COUNT or not self._has_room(request):
@@ -297,7 +297,7 @@ class DecreeHandler:
         return refusals + sending_local(Withdraw(commands)) + self._start_timer()
 
     def _give_up(self, commands: tuple[Action, ...]) -> Effects:
-        """Fail requests whose commands were never proposed, so they are certainly not done."""
+        """Fail the requests for these commands as "not done", which is certain because they were never proposed."""
         unproposed = [request for request in self.requests if request.command in commands]
         return self._end(unproposed, OutcomeKind.NOT_DONE, NO_QUORUM)
 
@@ -335,7 +335,7 @@ class DecreeHandler:
 def answer_if_decided(
     group: str, source: str, message: Submit | Query | JsonRequest, store_reader: StoreReader
 ) -> Effects | None:
-    """Return the response to a request for a decided decree, without creating its roles. Return None if undecided."""
+    """Return the response to a request for a decided decree, without creating its roles. Otherwise return None."""
     # No slot is learned, so this node has no decision.
     if store_reader.learned_end(group)[0] == 0:
         return None

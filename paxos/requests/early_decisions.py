@@ -16,7 +16,7 @@ _LIMIT_COUNT = 10_000
 
 
 class EarlyDecisions:
-    """Counts early decisions by checksum.
+    """Counts, by checksum, the decisions that were executed before their proposals arrived.
 
     The counts expire, because a command that a client submitted directly never arrives as a published proposal.
     """
@@ -31,7 +31,7 @@ class EarlyDecisions:
 
     @property
     def is_incomplete(self) -> bool:
-        """Whether take() may miss a decision because it was evicted."""
+        """Whether a decision was evicted, so that take() may miss it."""
         return self._time.milliseconds < self._incomplete_until
 
     def add(self, checksum: int) -> None:

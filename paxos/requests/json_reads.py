@@ -3,9 +3,9 @@
 Revision 0 means the oldest untrimmed entry. A page includes the cluster id, because a revision is meaningless in the
 log of another cluster with the same name.
 
-Only the leader sends pages. After a read arrives, the leader has a quorum confirm its leadership (queries.py). The read
-then waits until the store has every slot that the confirmation covers. A page's end is therefore above every entry that
-was chosen before the read, even if another node has taken over unnoticed.
+Only the leader sends pages. After a read arrives, the leader asks a quorum to confirm that it still leads (queries.py).
+The read then waits until the store has every slot that the confirmation covers. A page's end is therefore above every
+entry that was chosen before the read, even if another node has taken over unnoticed.
 
 Writes have priority: reads are served one at a time, and each page is followed by a pause proportional to its cost. A
 timer drives all of this, so the role observes no slots and adds nothing to the write path.
@@ -198,7 +198,7 @@ class JsonReadHandler:
         return Effects(timers=(StartTimer(NEXT_READ, seconds),))
 
     def _answer(self, read: JsonRead, end_revision: int) -> tuple[Effects, float]:
-        """Return the response and its cost in seconds. For a trimmed revision, it reports where the log starts."""
+        """Return the response and its cost in seconds. A read of a trimmed revision is told where the log starts."""
         first_revision = self._store_reader.horizon(LOG).first_revision
         start = read.first_revision or first_revision
         cluster_id = self._cluster_id.known

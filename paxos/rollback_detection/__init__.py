@@ -2,7 +2,8 @@
 
 A restored volume snapshot has the right store id, but has forgotten promises. Nothing in the store shows that, so the
 other nodes remember its progress: each store counts its synced writes, and sends that write counter in every frame. A
-store that is behind what others remember stops. Start with detector.py, which has the rules.
+node stops if its store's counter is behind the one that other nodes remember. Start with detector.py, which has the
+rules.
 
 detector        holds back the frames of a store that may be stale
 own_store       whether the actor's own store is stale
@@ -18,7 +19,7 @@ Terms:
   each of the latest writes. A position *contains* the positions that led to it.
 - A store is *stale*, or *behind*, if another node has seen it at a position that is missing from its own history.
 - Two processes that run on copies of one store are *clones* of each other (`LookForTwin` and `TwinFound` on the wire).
-- A *suspicion* is a position that a third node has relayed, and that the store has not yet proved to have reached.
+- A *suspicion* is a position that a third node has relayed, but that the store has not yet shown it has reached.
 - A *check* asks a store whether it has reached certain positions.
 - A virtual machine is *reverted with its memory* if it resumes from a snapshot of both its disk and its memory.
 """

@@ -1,8 +1,8 @@
 """Search for a clone of this actor at startup.
 
-A starting actor broadcasts a query several times, one heartbeat apart. If a clone is running, it replies, and the actor
-stops. During the search the actor sends nothing else. So no member records the start of a copy, which would make the
-original look stale.
+A starting actor broadcasts a query several times, one heartbeat apart. If a clone is running, the clone replies, and
+the starting actor stops. During the search the actor sends nothing else. Otherwise a member could record the new
+incarnation of a copy, and the original would then look stale.
 
 A query counts only once Redis has delivered it back to the actor, so that a Redis outage cannot hide a clone. If two
 clones search at the same time, the one with the lower incarnation extends its search until the other has finished and

@@ -6,16 +6,17 @@ The rules hold once the upgrade to release 4 is finalized:
    store that has only crashed has reached every position that it ever sent.
 2. A few times a second, each actor records the latest positions of the members' stores, without a sync, and broadcasts
    them.
-3. A store that learns of one of its own positions that it has not reached stops permanently.
+3. A store stops permanently if another node has recorded a position for it that the store has not reached.
 4. A frame is delivered to the roles only if its position continues everything that the actor knows about the sender's
    store, and the actor has received everything that the sender has recorded. Nearly always the frame itself shows both.
    Otherwise the actor holds the frame, and sends a check to that store. So a late frame costs a round trip but stops no
    node. After a restart, a node waits only for members whose votes it needs anyway.
-5. When the actor gets a new suspicion about an acceptor, the roles discard that acceptor's replies. So a stale store
-   never forms a quorum with a member that has recorded its later incarnation, whichever of the two replies first.
+5. When another node relays a new position that an acceptor is not known to have reached, the roles discard that
+   acceptor's replies. So a stale store never forms a quorum with a member that has recorded its later incarnation,
+   whichever of the two replies first.
 6. An incarnation begins only after a search for a clone (clones.py), and others record it only after a check. A store
    that detects its clone makes one more synced write, which leaves the clone permanently behind.
-7. A machine that is reverted with its memory may have synced nothing since the snapshot, but it reuses the sequence
+7. A machine that resumes from a memory snapshot may have synced nothing since the snapshot, but it reuses the sequence
    numbers of its frames. The receivers report that to the node. The node then restarts, because it has forgotten what
    it proposed at its ballot.
 
@@ -23,10 +24,11 @@ The remaining gap is a quorum in which no member had recorded the later incarnat
 vectors in Michael, Ports, Sharma, Szekeres, "Recovering Shared Objects Without Stable Storage" (2017).
 docs/internals/protocol.md#rollback-detection has the reasons.
 
-Two cases of that gap are easy to overlook. A machine that was reverted with its memory may never be detected if it
-keeps voting in such quorums, because a store forgets old stamps. The evidence is gone once the store has made 4,096
-more writes than the lost history had, or 16 more followed by a restart. Also, a power failure may corrupt the last
-synced write and lose its count in the guard file, which leaves a stale store that cannot detect its own staleness.
+Two cases of that gap are easy to overlook. A machine that resumed from a memory snapshot may never be detected if it
+keeps voting in such quorums, because a store forgets the timestamps of old writes. The evidence is gone once the store
+has made 4,096 more writes than the lost history had, or 16 more followed by a restart. Also, a power failure may
+corrupt the last synced write and lose its count in the guard file, which leaves a stale store that cannot detect its
+own staleness.
 """
 
 from collections import deque
@@ -62,7 +64,7 @@ _EARLY_COUNT = 4096
 
 
 class RollbackDetector:
-    """Decides whether to deliver an envelope to the roles now, later or never, once Peers has accepted it.
+    """Decides whether an envelope that Peers has accepted is delivered to the roles now, later or never.
 
     OwnStore checks the actor's own store, and OtherStores tracks the stores of all other actors.
     """
@@ -185,8 +187,8 @@ class RollbackDetector:
     def note_repeated(self, channel: str, envelope: Envelope, highest: int) -> Effects:
         """Report to the sender of a duplicate frame the highest sequence number received from it on this channel.
 
-        A sender that has not sent that many frames was reverted (rule 7). Each sender is notified at most once per
-        `retry_seconds`.
+        If the sender has not reached that number yet, it has resumed from a memory snapshot (rule 7). Each sender is
+        notified at most once per `retry_seconds`.
         """
         witness = self._others.witness(f"{envelope.source}/{envelope.store}/{envelope.store_id}")
         now = self._context.time.milliseconds
@@ -242,7 +244,7 @@ class RollbackDetector:
     def _check_own_store(self, reporter: Witness, envelope: Envelope, recorded: Iterable[Marked]) -> bool:
         """Return whether this store has reached all its positions in `recorded`.
 
-        Raise StoreBehindError if it must stop.
+        Raise StoreBehindError if the node must stop.
 
         The error is deferred until the search for a clone ends, because the later process must stop with CloneRunsError
         instead. After StoreBehindError a node can rejoin on a new store, so a clone would end up replacing the original
@@ -284,7 +286,7 @@ class RollbackDetector:
                 assert_never(message)
 
     def _handle_relayed(self, sender: Witness, envelope: Envelope, message: Marks) -> Effects:
-        """Accept the positions that another store has recorded, if the sender's own position continues the known one.
+        """Accept the positions that the sender relays, provided that its own position follows from its last known one.
 
         Otherwise check the sender first. It might be a clone, and the positions that it relays might belong to other
         clones.
@@ -313,7 +315,7 @@ class RollbackDetector:
         return Effects(persist=changed) + sending(EVERYONE, Marks(latest))
 
     def _answer_check(self, caller: Witness, channel: str, envelope: Envelope, check: CheckMarks) -> Effects:
-        """Confirm a check if it is for this store, and this store has reached the positions in it.
+        """Reply to a CheckMarks request that names this store, if the store has reached the requested positions.
 
         Raise StoreBehindError if the positions show that this store is stale.
         """

@@ -48,7 +48,7 @@ class OtherStores:
         return self.witnesses.get(f"{store}/{self._known.get(store)}")
 
     def take_marks(self, reporter: str, recorded: Iterable[Marked]) -> Effects:
-        """Record a suspicion for each new position that the node `reporter` has relayed.
+        """Record each new position that the node `reporter` has relayed as a *suspicion*: a position to verify.
 
         An acceptor with a new suspicion may be stale, so the roles are instructed to discard its replies.
         """
@@ -73,9 +73,10 @@ class OtherStores:
         return changed
 
     def check(self, witness: Witness) -> Effects:
-        """Ask a store to confirm its positions, unless it was asked very recently.
+        """Ask a store whether it has reached the positions recorded for it, unless it was asked very recently.
 
-        Only another call resends the check, never a timer. So a dead node is not polled forever.
+        The request is resent only when this method is called again, never by a timer. So a dead node is not polled
+        forever.
         """
         now = self._context.time.milliseconds
         pending_check = witness.pending_check
@@ -100,7 +101,7 @@ class OtherStores:
 
 
 class _DeferredCheck(NamedTuple):
-    """A check that a log store has yet to answer."""
+    """A CheckMarks request that a log store has not answered yet."""
 
     asking_node: str
     number: int
@@ -109,11 +110,11 @@ class _DeferredCheck(NamedTuple):
 
 
 class CheckAnswers:
-    """Responds to other stores' checks. A log store waits until the local acceptor has confirmed its positions too.
+    """Replies to other stores that ask whether this store has reached certain write positions.
 
-    A leader that is reverted with its memory could propose a second value for a slot. Its log store does not show the
-    revert, because a proposal needs no sync. Its acceptor store does, because the acceptor synced its vote for the
-    first value.
+    A log store replies only after the local acceptor has shown that it has reached its own positions too. A leader that
+    resumes from a memory snapshot could propose a second value for a slot. Its log store does not show the rollback,
+    because a proposal needs no sync. Its acceptor store does, because the acceptor synced its vote for the first value.
     """
 
     def __init__(self, node: str, own: WriteCounter, others: OtherStores, *, has_acceptor: bool) -> None:
@@ -125,7 +126,7 @@ class CheckAnswers:
         self._deferred: dict[str, _DeferredCheck] = {}
 
     def answer(self, caller: Witness, check: CheckMarks) -> Effects:
-        """Confirm a check that this store has passed, either now or once the local acceptor has confirmed it too."""
+        """Reply that this store has reached the requested positions. Wait for the local acceptor first if necessary."""
         # An acceptor has no witness of its own store, so only a log store can find one to wait for.
         acceptor = self._others.own_acceptor() if self._has_acceptor else None
         # There is no acceptor to wait for, or the asking store is that acceptor.
@@ -137,7 +138,7 @@ class CheckAnswers:
         return suspected + self.answer_deferred(acceptor)
 
     def answer_deferred(self, acceptor: Witness) -> Effects:
-        """Answer the checks whose positions the local acceptor has confirmed, and ask it about the rest."""
+        """Reply to the deferred requests whose positions the local acceptor has reached, and ask it about the rest."""
         answers = []
         for caller, check in list(self._deferred.items()):
             if check.marks.isdisjoint(acceptor.suspicions.values()):

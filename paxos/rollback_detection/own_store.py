@@ -37,8 +37,8 @@ class OwnStore:
         """Return whether this store has reached every position that the store `reporter` has recorded for it.
 
         If not, the reporter is saved, and stop_if_stale() raises. But a reporter with this node's name may belong to a
-        clone's process. So such a reporter is trusted only if its current incarnation has confirmed a check from this
-        actor, or if the cluster has no other member.
+        clone's process. So such a reporter is trusted only if its current incarnation has answered a CheckMarks request
+        from this actor, or if the cluster has no other member.
         """
         own_marks = (mark for row in recorded if row.store == self.name for mark in row.marks)
         if not any(map(self.write_counter.lacks, own_marks)):
@@ -57,10 +57,10 @@ class OwnStore:
     def stop_if_clone_is_ahead(self, incarnation: int, mark: Mark) -> None:
         """Raise StoreBehindError if `mark` proves that this store is stale.
 
-        `mark` comes from a frame with this store's own id. It is a proof if it is a later position in one of this
+        `mark` comes from a frame with this store's own id. The mark is proof if it is a later position in one of this
         store's own incarnations. If the clone has a separate incarnation, either process might be the copy. Then the
         other members decide: they stop the process whose incarnation they have not recorded. A single-member cluster
-        has no other members, so there the node stops on any position that this store lacks.
+        has no other members, so its node stops on any position that this store lacks.
         """
         if self.write_counter.lacks(mark) and (self.write_counter.has_incarnation(incarnation) or self._is_only_member):
             raise StoreBehindError(self._node, self.store, "its twin")

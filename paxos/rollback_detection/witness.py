@@ -19,7 +19,7 @@ _CHECKED_COUNT = 64
 
 
 class PendingCheck(Struct):
-    """A pending check: the positions that the store must confirm, and the frames that are waiting for it."""
+    """An unanswered CheckMarks request: the positions that the store must have reached, and the frames held for it."""
 
     number: int
     marks: tuple[Mark, ...]
@@ -32,8 +32,8 @@ def _ends(marks: Iterable[Mark]) -> tuple[Mark, ...]:
     """Return a few positions that represent all of these, so that a check stays small.
 
     A position is dropped if a later one is known to contain it. Of the rest, the highest position and the three lowest
-    are kept for each incarnation. The highest alone is not enough, because it might come from a machine that was
-    reverted with its memory and has since made more writes.
+    are kept for each incarnation. The highest alone is not enough, because it might come from a machine that resumed
+    from a memory snapshot and has since made more writes.
     """
     by_incarnation: dict[int, list[Mark]] = {}
     for mark in sorted(set(marks), key=lambda mark: (mark.incarnation, mark.write_count, mark.trail)):
@@ -72,7 +72,7 @@ class Witness:
 
     @property
     def mark(self) -> Mark | None:
-        """Return the store's latest position, with a long trail.
+        """Return the store's latest position, including the timestamps of many recent writes.
 
         A position counts only if it is known to continue the store's earlier positions.
         """
@@ -113,13 +113,14 @@ class Witness:
         return _ends(self.marks) if self.suspicions else self.marks
 
     def is_in_incarnation(self, incarnation: int) -> bool:
-        """Return whether this is the incarnation in which the store has last confirmed a check."""
+        """Return whether the store's latest verified position belongs to this incarnation."""
         return self.mark is not None and self.mark.incarnation == incarnation
 
     def follow(self, mark: Mark) -> bool:
-        """Return whether a position in the store's own frame equals or continues the known one, and record it if so.
+        """Return whether a position sent by the store equals or follows from the last known one. If so, record it.
 
-        An earlier position needs a check, because either the frame is late or the machine was reverted with its memory.
+        An earlier position needs a check, because either the frame is late or the machine resumed from a memory
+        snapshot.
         """
         known = self.mark
         # The first known position can come only from the response to a check.
@@ -137,9 +138,9 @@ class Witness:
         return True
 
     def suspect(self, reporter: str, marks: Iterable[Mark]) -> list[Mark]:
-        """Record as suspicions the positions from `reporter` that the store is not known to have reached.
+        """Record the positions from `reporter` that the store is not known to have reached.
 
-        Return the new suspicions.
+        Such a position is a *suspicion* until the store shows that it has reached it. Return the new suspicions.
         """
         unproven = [mark for mark in marks if not self._has_reached(mark)]
         new_suspicions = [
@@ -167,7 +168,7 @@ class Witness:
         """Handle the store's response, which confirms the positions in the check and reports its current one, `mark`.
 
         Return the frames that were waiting for the response, except those from a different incarnation: the responding
-        process cannot vouch for another one.
+        process cannot vouch for another process.
         """
         self.pending_check = None
         self.record_count = record_count
@@ -186,7 +187,7 @@ class Witness:
         ]
 
     def _begin_trail(self, mark: Mark) -> None:
-        """Continue from a position that cannot be joined to the known one, such as that of a new incarnation."""
+        """Restart the store's known history at a position that does not extend it, as after a new incarnation."""
         former = self.mark
         self._trail = Trail(mark)
         self.suspicions = {key: suspect for key, suspect in self.suspicions.items() if not contains(mark, suspect)}

@@ -1,8 +1,8 @@
 """Determines whether code only reads from a table, so that the table need not be compared after a call.
 
 Each use of the table is traced through the bytecode. At each instruction, the analysis tracks which mutable parts of
-the table the expression could evaluate to. A use is harmless once no such part remains. An unknown instruction counts
-as a write, which only costs a comparison.
+the table the expression could evaluate to. A use is harmless once no such part remains. An unrecognized instruction
+counts as a write. That is safe, because it only causes an extra comparison.
 """
 
 import dis
@@ -37,7 +37,7 @@ class _Step(NamedTuple):
 
 
 class Lookups:
-    """The uses of tables in the code of one call."""
+    """Analyzes how the bytecode of one call uses tables."""
 
     def __init__(self, codes: list[CodeType], owner: type) -> None:
         self._steps = [step for code in codes for step in _steps_of(code)]

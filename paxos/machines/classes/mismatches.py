@@ -8,7 +8,7 @@ from redpaxos.paxos.machines.classes.unreadable import Unreadable
 
 
 def why_unstored(mismatch: Mismatch, name: str) -> str:
-    """Return why a read cannot use this attribute."""
+    """Return the error message for a read that uses an attribute that is not stored yet."""
     return (
         f"the attribute {name!r} of a {type(mismatch.record).__name__} is not stored yet, and may differ at each load: "
         "first use the row in a method that is no read"

@@ -1,13 +1,13 @@
 """Rejects an argument or result of a replicated class that would not arrive with all its data.
 
 msgspec builds a value from its annotation, so a subclass would arrive as its base class, and `__post_init__` would run
-again. The sender therefore decodes its own bytes, and compares the result with the original.
+again. The sender therefore decodes the bytes that it has encoded, and compares the result with the original.
 
 If the annotation specifies a type, a value may be converted to it losslessly: a tuple becomes a list, 1 becomes 1.0,
 and a dict becomes a dataclass. A `datetime` keeps its time zone (zones.py).
 
 A value may also arrive in its msgspec representation: under `Any`, a date arrives as a string. Programs written for
-release 4 rely on this. Only an *exact* annotation rejects it.
+release 4 rely on this. Such a value is rejected only if `is_exact` is set.
 """
 
 from collections.abc import Collection, Iterable, Iterator
@@ -100,7 +100,7 @@ class Passed(Annotation):
         return super().decode(encoded)
 
     def default_paths(self, encoded: bytes) -> list[str]:
-        """Return the paths of the attributes that have their default values. A receiver need not declare these."""
+        """Return the paths of the attributes that have their default values. A receiver may lack these attributes."""
         return default_paths(without_zones(encoded), self._declared) if self._has_defaults else []
 
     def require_declared(self, encoded: bytes, defaults: Collection[str]) -> None:
@@ -167,7 +167,7 @@ def _compare(pair: _Pair, originals: Originals, *, is_exact: bool) -> None:
 
 
 def _may_convert(pair: _Pair) -> bool:
-    """Return whether a value may arrive as an instance of another class, provided that its parts are preserved."""
+    """Return whether a value is allowed to arrive as another class. Its parts must still be preserved."""
     kind: type = type(pair.sent)
     is_known = kind.__module__.partition(".")[0] in _KNOWN_PACKAGES
     if isinstance(pair.sent, dict):
@@ -256,7 +256,7 @@ def _attributes(pair: _Pair) -> Iterator[_Pair]:
 
 
 def _public_attributes(record: object) -> list[str]:
-    """Return the names in a record's `__dict__`, except private names and cached properties, which are caches."""
+    """Return the names in a record's `__dict__`. Private names and cached properties are skipped as caches."""
     names = [name for name in getattr(record, "__dict__", ()) if not name.startswith("_")]
     return [name for name in names if not isinstance(getattr(type(record), name, None), cached_property)]
 

@@ -1,4 +1,4 @@
-"""Decodes a plain encoding part by part, for cases in which msgspec would run a hook or drop unknown attributes."""
+"""Decodes MessagePack part by part, in cases where msgspec would run `__post_init__` or drop unknown attributes."""
 
 from collections.abc import Iterator
 from datetime import date, datetime, time, timedelta

@@ -1,7 +1,7 @@
 """Builds a record from its stored attributes, without calling its constructor.
 
-A record's *hook* is its `__post_init__`. It ran when the record was created, so it runs again only to derive attributes
-that were not stored. It never changes a stored value.
+A record's *hook* is its `__post_init__`. The hook already ran when the record was created, so it runs again only to
+derive attributes that were not stored. That second run never changes a stored value.
 """
 
 import builtins
@@ -53,7 +53,7 @@ def runs_code(kind: type) -> bool:
 
 
 def underived(record: Any) -> list[str]:
-    """Return the attributes that the record lacks although its hook may assign them."""
+    """Return the undeclared attributes that the hook may assign, but that this record does not have."""
     kind = record.__class__
     assigned = assigned_names(kind, hook_of(kind))
     if not hasattr(record, "__dict__"):
@@ -136,7 +136,7 @@ def _without_hook(kind: Any) -> Any:
 
 
 def _derive(record: Any, load: Callable[[Unknown], dict[str, object]], unknown: Unknown) -> None:
-    """Run the hook, then restore each stored attribute that it changed."""
+    """Run the record's `__post_init__`, then restore each stored attribute that it changed."""
     try:
         getattr(record, hook_of(record.__class__))()
     except Exception as error:

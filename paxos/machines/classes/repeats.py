@@ -1,7 +1,7 @@
 """Distinguishes a memo table from a lost write, when a call only added entries to a dict in the class body.
 
 A method `check(code)` may fill a memo table and return None. That looks just like a method `put(key, value)` whose
-write is lost. The two differ once the entry is present, because only `put` writes it again. The runner therefore
+write is lost. The two differ once the entry is present, because only `put` writes the entry again. The runner therefore
 repeats such a call, with a copy of the dict that records writes.
 """
 

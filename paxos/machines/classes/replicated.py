@@ -64,7 +64,7 @@ class _Call(Struct, frozen=True, array_like=True):
 
 
 class _DetailedCall(_Call, frozen=True, array_like=True):
-    """A call with additional fields. Nodes of release 4 ignore them, and so do replicas that execute logged calls."""
+    """A call with additional fields. Release 4 nodes, and replicas that execute logged calls, ignore these fields."""
 
     # Whether the caller accepts an exception as a response, and time zones in a result.
     asks_for_details: bool = False
@@ -88,13 +88,13 @@ _decode_detailed_call = msgspec.msgpack.Decoder(_DetailedCall).decode
 
 
 def asking_for_details(command: bytes) -> bytes:
-    """Return the command or query with a request for time zones and exception details."""
+    """Return a copy of the command or query that also requests time zones and exception details."""
     call = _decode_detailed_call(command)
     return encode(msgspec.structs.replace(call, asks_for_details=True))
 
 
 def asking_for_warnings(command: bytes) -> bytes:
-    """Return the command with a request for details and warnings. Pass the response to split_warnings()."""
+    """Return a copy of the command that also requests details and warnings. Pass the response to split_warnings()."""
     call = msgspec.msgpack.decode(command, type=_WarnableCall)
     return encode(msgspec.structs.replace(call, asks_for_details=True, asks_for_warnings=True))
 
@@ -124,7 +124,8 @@ def result_for_caller(body: bytes, result: bytes) -> bytes:
 def result_of_exception(command: bytes, error: BaseException) -> bytes | Raised:
     """Return the result of a command that raised, in a format that its caller understands.
 
-    A proxy of release 4 would treat any NoResult as a call that was not executed, so it gets only the type and message.
+    A proxy of release 4 would treat any NoResult as a call that was not executed, so that proxy gets only the
+    exception's type and message.
     """
     raised = Raised.of(error)
     if not _decode_detailed_call(command).asks_for_details:
@@ -228,7 +229,7 @@ def _hint(parameter: inspect.Parameter, hint: Any) -> Any:
 def methods_of(kind: type) -> dict[str, Method]:
     """Return the public methods of a class by name.
 
-    Raises TypeError if it has none, or one that cannot be replicated.
+    Raises TypeError if the class has no public method, or if one of them cannot be replicated.
     """
     found = {name: inspect.getattr_static(kind, name) for name in dir(kind) if not name.startswith("_")}
     methods = {name: Method(name, function) for name, function in found.items() if inspect.isfunction(function)}
@@ -279,7 +280,7 @@ class ReplicatedClass:
         return self._answer(command, self._change)
 
     def query(self, question: bytes) -> bytes:
-        """Call a read, and undo any changes, since they would exist only on this replica."""
+        """Call a read method, and undo any changes, since they would exist only on this replica."""
         return self._answer(question, self._read)
 
     def digest(self) -> int:
@@ -317,7 +318,7 @@ class ReplicatedClass:
             raise type(type(error).__name__, (Exception,), {})(str(error)) from error
 
     def _read(self, method: Method, call: Callable[[], object]) -> Answer:
-        """Execute a read, and undo any changes. For any other method, only confirm that it exists."""
+        """Execute a read, and undo any changes. If the method is not a read, return b"" without calling it."""
         if not method.is_read:
             return b""
         before = self._saved()
@@ -343,8 +344,8 @@ class MissingClass:
     """A stub for a user's state machine that could not be imported or instantiated, or was rejected.
 
     A replica needs no code to apply the changes of a replicated class. A node can therefore run with this stub if its
-    stores hold the state as tables (stored.py), and its runner then rejects every call and read. Any other machine must
-    execute the log, so the node does not start without that machine's code.
+    stores hold the state as tables (stored.py), and the node's runner then rejects every call and read. Any other
+    machine must execute the log, so the node does not start without that machine's code.
     """
 
     reason: ClassVar[str]

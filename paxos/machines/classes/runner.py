@@ -1,7 +1,8 @@
 """The runner, which owns the user's object, calls its methods, and detects their changes.
 
 The runner shares nothing with the replica. It receives a *job* with the replica's state and the pending reads and
-calls, and returns bytes. A node can therefore run it on another thread, where a slow method delays only its own class.
+calls, and returns bytes. A node can therefore run a job on another thread, where a slow method delays only its own
+class.
 """
 
 from collections.abc import Callable
@@ -87,7 +88,7 @@ class Blueprint:
         self.first_tables = {edit.field: edit.written for edit in self._all_fields(instance)}
 
     def whole_state(self, instance: object) -> list[Edit]:
-        """Return edits that write an object's entire state, without modifying the object. Raises FieldError."""
+        """Return edits that write an object's entire state. The object is not modified. May raise FieldError."""
         constants = {name: self.first_tables[name] for name in self.constants.presumed}
         return [edit for edit in self._all_fields(instance) if edit.written != constants.get(edit.field)]
 
@@ -101,7 +102,7 @@ class Blueprint:
 
 
 def _edits(instance: object, fields: list[LiveField], places: Places, is_reached: Callable[[str], bool]) -> list[Edit]:
-    """Return how the fields of an object differ from their tables. Raises FieldError."""
+    """Return the edits that make the tables match an object's fields. May raise FieldError."""
     edits = []
     for field in fields:
         try:
@@ -163,7 +164,7 @@ class _LiveObject:
         return True
 
     def run(self, method: Callable[[], object]) -> object:
-        """Call a method of the object. Track which fields it accesses, if doing so can save a comparison."""
+        """Call a method of the object. Track which fields the method accesses, if doing so can save a comparison."""
         is_needed = any(field.is_compared_whole for field in self._fields.values())
         if self.shared.unknown and not self.shared.is_read:
             method = partial(self._copies.run, method)
@@ -192,7 +193,7 @@ class _LiveObject:
         return edits
 
     def edits_of_call(self) -> list[Edit]:
-        """Like edits(), but also write the attributes that are not stored yet, for each record that the method used."""
+        """Like edits(), but also store any attributes of the records used by the method that are not stored yet."""
         unknown = self.shared.unknown
         if not unknown:
             return self.edits()
@@ -295,7 +296,7 @@ class Runner:
         self._memo_uses: set[tuple[str, tuple[type, str]]] = set()
 
     def run(self, job: RunnerJob) -> tuple[list[bytes], list[bytes]]:
-        """Run the job's first reads and first calls, up to a size limit. Return the responses and encoded outcomes.
+        """Run the job's reads and calls until a size limit is reached. Return the responses and encoded outcomes.
 
         Reads run first, because they must not see changes that are not in the log yet.
         """
@@ -370,7 +371,7 @@ class Runner:
         return self._live
 
     def _read(self, query: bytes) -> Answer:
-        """Call a read, and undo any changes. For any other method, only confirm that it exists."""
+        """Call a read method, and undo any changes. If the method is not a read, only check that it exists."""
         live = self._load()
         if live is None:
             return NoResult(self._why_unloaded)
@@ -465,10 +466,10 @@ class Runner:
         return outcome
 
     def _has_only_memoized(self, live: _LiveObject, command: bytes, method: Method, lost: list[BodyChange]) -> bool:
-        """Return whether the `lost` changes only filled memo tables. The call stored nothing and returned None.
+        """Return whether `lost`, the call's changes to class attributes, only filled memo tables.
 
-        The check repeats the call. Once a method has passed, it is never repeated for the same tables, because it may
-        have side effects.
+        The call must have stored nothing and returned None. The check repeats the call. A method may have side effects,
+        so once it has passed the check, it is never repeated for the same tables.
         """
         tables = [change.filled_table for change in lost if change.filled_table]
         if len(tables) < len(lost):
@@ -505,7 +506,7 @@ class Runner:
     def _rejection(self, reason: NoResult) -> CallOutcome:
         """Return the outcome of a call that changed nothing.
 
-        This outcome is written to the log too, which confirms that the call ran on the current state.
+        This outcome is written to the log too, so that the replicas check that the call ran on the current state.
         """
         return CallOutcome(self.version, b"", encode(reason))
 
@@ -547,7 +548,7 @@ class Runner:
         return NoResult(_MISMATCH_PREFIX + uses[0]) if uses else returned
 
     def _find_aliases(self) -> None:
-        """Prepare for the next method. The previous arguments must be freed first, or they look like aliases."""
+        """Find aliases before the next method runs. Free the previous arguments first, or they look like aliases."""
         if self._live is not None:
             self._live.find_aliases()
 
@@ -572,7 +573,7 @@ def _bound(instance: object, body: bytes, tables: Tables) -> tuple[Method, Calla
 
 
 def _lost_changes(changes: list[BodyChange], *, has_stored: bool, returns_none: bool) -> list[BodyChange]:
-    """Return the changes to class attributes that lose state. Raises FieldError if that cannot be determined."""
+    """Return the changes to class attributes whose data would be lost. Raises FieldError if they are unknown."""
     try:
         return [change for change in changes if change.is_lost(has_stored=has_stored, returns_none=returns_none)]
     except BaseException as error:

@@ -1,14 +1,15 @@
 """The state machine of a replicated class, which stores the fields as bytes and applies the changes in the log.
 
-It never runs the code of the class. The leader's runner does that (paxos/machines/classes/runner.py).
+This machine never runs the code of the class. The leader's runner does that (paxos/machines/classes/runner.py).
 
 Until the upgrade to release 5 is finalized, the log carries calls, and every replica executes them
-(paxos/machines/classes/replicated.py). The resulting state is the *old state*. The leader replaces it with the
+(paxos/machines/classes/replicated.py). The resulting state is the *old state*. The leader replaces that state with the
 *conversion*: a change that carries all fields. If an old state cannot be converted, the replicas keep it, and execute
 calls on it as before.
 
-An old state depends on the node's version of the class, so it never determines whether a change applies. The conversion
-is a change to the empty tables, and the executor compares slots to detect whether an old call has made it stale.
+An old state depends on the node's version of the class, and can differ between replicas. So the old state never
+determines whether a change applies. The conversion is a change to the empty tables, and the executor compares slots to
+detect whether a call logged in the meantime has made the conversion stale.
 """
 
 import zlib
@@ -57,7 +58,7 @@ _NOT_HERE = encode(NoResult("a replica does not run the methods of this class"))
 
 
 class SharedQuota(Protocol):
-    """The interface through which a class uses the cluster's quota, which the key-value store owns (kv/quota.py)."""
+    """A class's interface to the cluster's quota. The key-value store owns the quota (kv/quota.py)."""
 
     @property
     def rejection(self) -> str:
@@ -82,7 +83,7 @@ def _conversion(old: ReplicatedClass, blueprint: Blueprint) -> bytes:
 
 
 def _counted_bytes(entries: Iterable[tuple[bytes, bytes]]) -> int:
-    """Return the size that these table entries count against the quota."""
+    """Return the size of these table entries, as counted against the quota."""
     # Most edits have one entry, for which a loop is faster than sum().
     size_bytes = 0
     for key, value in entries:
@@ -212,7 +213,7 @@ class StoredClass:
         return partial(_conversion, cast(ReplicatedClass, self._old), self.blueprint)
 
     def job_for(self, runner_version: int, reads: list[bytes], calls: list[bytes]) -> RunnerJob:
-        """Return a job on the current state for a runner at this version. There must be no old state."""
+        """Return a job on the current state, for a runner that has this version. The state must be in tables."""
         # Walk back through the recent edits to the runner's version. If it is not found, send all tables.
         missed: list[bytes] = []
         reached = self._version
@@ -253,7 +254,7 @@ class StoredClass:
     def query(self, question: bytes) -> bytes:
         """Run a read on the caller's thread.
 
-        A node calls this only for an old state. A checker calls it for any state.
+        A node calls this method only before the class is converted to tables. A checker calls it for any state.
         """
         if self._old is not None:
             self.old_use_count += 1

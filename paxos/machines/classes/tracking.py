@@ -106,7 +106,7 @@ def has_alias(objects: list[Any], own_count: int) -> bool:
 
 
 def has_alias_of_vars(objects: list[Any]) -> bool:
-    """Return whether the program has retained the result of `vars` for any of these objects."""
+    """Return whether the program still holds the `__dict__` of any of these objects, as returned by vars()."""
     attributes = [vars(one) for one in objects if hasattr(one, "__dict__")]
     # Each dict is held by its object and by this list.
     return has_alias(attributes, own_count=2)
@@ -266,7 +266,7 @@ class Fingerprint:
         return [part for part, _ in self._parts]
 
     def invalidate(self) -> None:
-        """Stop matching, so that the value is encoded again."""
+        """Make matches() return False, so that the value is encoded again."""
         self._contents = []
 
     def _read(self) -> list[object]:
@@ -314,7 +314,7 @@ class Places:
         self._suspects: dict[int, str] = {}
 
     def add(self, field: str, parts: list[Any]) -> list[object]:
-        """Count and return the mutable objects among `parts`. The caller must keep them alive until it removes them."""
+        """Count and return the mutable objects among `parts`. The caller must keep them alive until remove()."""
         mutable = [part for part in parts if is_mutable(part.__class__) or _holds_mutable(part)]
         for part in mutable:
             count = self._counts.get(id(part), 0) + 1

@@ -1,9 +1,9 @@
 """Finds the attributes in an encoded argument that the receiver's version of a class does not declare.
 
 msgspec silently drops them. That is harmless only if the attribute has its default value, but the receiver does not
-know the default. The sender therefore lists the attributes that have their defaults. Each is identified by its *path*,
-which is a chain of attribute names such as `.lines.currency`. All items of a collection share a path. In a record that
-is encoded as an array, positions replace names.
+know the default. The sender therefore lists the attributes that have their defaults. Each attribute is identified by
+its *path*, which is a chain of attribute names such as `.lines.currency`. All items of a collection share a path. In a
+record that is encoded as an array, positions replace names.
 """
 
 from collections.abc import Iterator
@@ -34,7 +34,7 @@ def undeclared_paths(encoded: bytes, declared: types.Type) -> set[str]:
 
 
 def default_paths(encoded: bytes, declared: types.Type) -> list[str]:
-    """Return each path whose attributes all have their default values. The encoded value must be valid."""
+    """Return the paths at which every attribute has its default value. The encoded value must be valid."""
     has_default: dict[str, bool] = {}
     for path, field, value in _attributes(Raw(encoded), declared, ""):
         has_default[path] = has_default.get(path, True) and _is_default(field, value)

@@ -8,7 +8,7 @@ class UnreadableError(BaseException):
 
 
 class Unreadable:
-    """A placeholder that raises on any use, and appends the reason to `uses` in case the method catches the error."""
+    """A placeholder that raises on any use, and logs the reason in `uses` in case the method catches the error."""
 
     def __init__(self, reason: str, uses: list[str], codec: object = None, encoded: bytes = b"") -> None:
         _state(self).update(reason=reason, uses=uses, codec=codec, encoded=encoded)

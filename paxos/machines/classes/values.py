@@ -1,9 +1,9 @@
 """Lists and compares the parts of the values in a replicated class's state.
 
 A *record* is a dataclass, a Struct or an attrs class. A *private* attribute is one that the record does not declare,
-and whose name begins with an underscore. It is *transient* if it cannot be serialized faithfully: a lock, a
-module-level table, or an index of the record's own items. A transient attribute is not stored, but derived again
-(records.py).
+and whose name begins with an underscore. A private attribute is *transient* if it cannot be serialized faithfully.
+Examples are a lock, a module-level table, or an index of the record's own items. A transient attribute is not stored,
+but derived again (records.py).
 """
 
 import gc
@@ -236,7 +236,7 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
 
 
 def _has_same_extras(one: Any, other: Any, with_private: bool) -> bool:
-    """Return whether two collections of the same type agree in everything but their items, such as in `maxlen`."""
+    """Return whether two collections of the same type have the same properties, such as `maxlen`. Items are ignored."""
     if with_private and isinstance(one, tuple) and hasattr(one, "__dict__"):
         kind: type = type(one)
         return describe(_uncached(one), kind) == describe(_uncached(other), kind)
@@ -249,9 +249,10 @@ def _uncached(part: Any) -> list[object]:
 
 
 def holds_data(value: Any, owner: type) -> bool:
-    """Return whether an object is data of the program that defines `owner`.
+    """Return whether an object holds application data, such as a collection, a record or an object of the user's class.
 
-    A library's logger, lock or client is not data.
+    A class is the user's if it is in the same top-level package as `owner`. A library's logger, lock or client is not
+    data.
     """
     kind: Any = type(value)
     if _state_reader(kind):

@@ -1,8 +1,8 @@
 """Preserves the time zones in the arguments and results of a replicated class.
 
 MessagePack stores only the instant of a `datetime`, which is decoded in UTC, and release 4 supports no other format.
-These *plain* bytes are therefore left unchanged, and a *zoned* encoding wraps them with each original `datetime`, keyed
-by its path.
+These *plain* bytes are therefore left unchanged, and a *zoned* encoding wraps them and adds each original `datetime`,
+keyed by its path.
 
 A class that has run under release 4 may rely on UTC. Its conversion (stored.py) records this reliance in the state, as
 a table that belongs to no field. Release 5 also preserves such a table in snapshots and backups, so the replicas agree
@@ -87,7 +87,7 @@ def _unwrapped(encoded: bytes) -> _Zoned:
 
 
 def _in_known_zone(moment: datetime) -> datetime:
-    """Return a plain `datetime`. A third-party zone, such as pytz's or pydantic's, becomes a fixed offset."""
+    """Return a copy as a plain `datetime`. A third-party zone, such as pytz's or pydantic's, becomes a fixed offset."""
     zone = moment.tzinfo
     has_key = type(zone) is ZoneInfo and zone.key is not None
     offset = moment.utcoffset()

@@ -1,10 +1,11 @@
 """Find unclaimed keys, and wake one waiting client for each key that becomes free.
 
 A claim on a key is itself a key, made of the claimed key, CLAIM_MARK and a revision. Release 3 clients append such keys
-directly, and the store treats them like its own. All claim state is therefore in the keys, and snapshots need no extra
-data.
+directly, and the store treats them like the claims that it creates itself. All claim state is therefore in the keys,
+and snapshots need no extra data.
 
-Only the node that a client queried knows that the client is waiting, so no key is ever reserved for a dead client.
+A waiting client is known only to the node that it queried, and is not part of the replicated state. So no key is ever
+reserved for a dead client.
 """
 
 from collections import defaultdict
@@ -57,7 +58,8 @@ class FreeKeys:
 
     Each search resumes the previous search of the same range, so it scans each claimed key only once.
 
-    This cache never affects results, so replicas need not agree on it. It requires every change to be in the history.
+    The cached searches never affect results, so replicas need not agree on them. To keep them up to date, every change
+    must be recorded in the history.
     """
 
     def __init__(self, items: Items, history: History) -> None:
@@ -160,7 +162,7 @@ class FreeWatch(Watch):
         return not self.is_scheduled
 
     def so_far(self) -> bytes:
-        """Return the currently free keys. There may be some if a client was woken for a key but has not claimed it."""
+        """Return the currently free keys. A key can still be free if the client woken for it has not claimed it."""
         return encode(self._free_keys().read(self.free))
 
     def freed_count(self, first_revision: int) -> int:

@@ -63,7 +63,7 @@ class DroppedKeys:
         self._add(sorted(spans, key=_revision_of))
 
     def record_deletions(self, revision: int, removed: Runs) -> None:
-        """Record the deletions of the latest revision, which are too many for the history to keep."""
+        """Record the deletions of the latest revision when there are too many for the history to keep."""
         watched = sorted(self.watched)
         count = _BATCH_COUNT // len(removed.lists)
         groups = [keys for run in removed.lists for keys in _groups(run, count, watched)]

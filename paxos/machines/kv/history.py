@@ -130,7 +130,7 @@ class History:
             del self.changes[:dropped]
 
     def _start_at(self, revision: int) -> None:
-        """Advance the start. Discard the compacted changes, because a gap would now separate them from the start."""
+        """Start the history at this revision. Discard the compacted changes, because a gap would now follow them."""
         self.start = revision
         self._compacted = None
 
@@ -273,7 +273,7 @@ class Watches:
     def waiter(self, question: bytes) -> Waiter:
         """Return a new waiter for this query.
 
-        For a Changes query, roused() returns the waiter after each change until the waiter is dismissed.
+        For a Changes query, the waiter stays registered until dismiss(), and roused() returns it after each change.
         """
         watch = self._make(question)
         if isinstance(watch, Watch):

@@ -136,7 +136,7 @@ class SortedKeys:
     def between(self, first: str, end: str | None, after: str | None = None) -> Iterator[str]:
         """Return the keys from `first` up to `end`, in order. If `end` is None, treat `first` as a prefix.
 
-        Keys up to `after` are left out.
+        Keys up to and including `after` are skipped.
         """
         self._sort()
         if after is None or after < first:

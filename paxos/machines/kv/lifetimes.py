@@ -40,8 +40,8 @@ class Lifetime(Struct, frozen=True, array_like=True, gc=False):
 class Lifetimes:
     """The lifetimes of a store's keys.
 
-    When keys are deleted by prefix or by session, their lifetimes remain as *orphans* until they expire, the key is
-    written again, or the store is compacted.
+    When keys are deleted by prefix or by session, their lifetimes remain as *orphans*. An orphan is removed when it
+    expires, when its key is written again, or when the store is compacted.
     """
 
     def __init__(self, lifetimes: Iterable[Lifetime] = (), write_count: int = 0) -> None:

@@ -1,7 +1,8 @@
 """The commands, queries and results of the key-value store, as structs encoded with MessagePack.
 
 Replicas execute each command once, in log order, and answer queries from their current state. A command with unknown
-fields is rejected, because the decoder skips them recursively and replicas may have different recursion limits.
+fields is rejected. The decoder would skip those fields recursively, so replicas with different recursion limits could
+disagree on whether the command is valid.
 """
 
 from datetime import timedelta
@@ -38,7 +39,7 @@ LONGEST_TTL_SECONDS = 100 * 365 * 24 * 60 * 60
 class Item(Struct, frozen=True, array_like=True, gc=False):
     """A key with its value.
 
-    `created` and `revision` are the revisions of its first and its latest write, `version` counts its writes.
+    `created` and `revision` are the revisions of the key's first and latest write. `version` counts the key's writes.
 
     `session` is the session that owns an ephemeral key, and 0 for any other key.
 
@@ -139,7 +140,8 @@ class Expiring(Struct, frozen=True, array_like=True, tag=9, forbid_unknown_field
 class KeepTtl(Struct, frozen=True, array_like=True, tag=15, forbid_unknown_fields=True, gc=False):
     """Execute a write without changing when its key expires.
 
-    A key that is missing, or has no time to live, gets none. In a transaction, the write must be a Put.
+    If the key is missing or has no time to live, the written key never expires. In a transaction, the write must be a
+    Put.
 
     >>> _ = cluster.kv.put("offer", "5 %", ttl=3600)
     >>> cluster.kv.txn([], [KeepTtl(Put("offer", b"7 %")), GetTtl("offer")]).results[1].ttl <= 3600
@@ -261,8 +263,8 @@ class Changes(Struct, frozen=True, array_like=True, tag=7, forbid_unknown_fields
 class Add(Struct, frozen=True, array_like=True, tag=11, forbid_unknown_fields=True, gc=False):
     """Add `amount` to a key's decimal value, or to 0 if the key is missing, and write the sum as Put does.
 
-    The result contains the new item. It is Refused unless the value is a whole number of up to 600 digits, with an
-    optional minus sign.
+    The result contains the new item. The result is Refused unless the current value is a whole number of up to 600
+    digits, with an optional minus sign.
 
     >>> [cluster.kv.submit(Add("seats", amount)).result().items[0].value for amount in (10, -3)]
     [b'10', b'7']
@@ -321,8 +323,8 @@ class SavedKey(Struct, frozen=True, array_like=True, forbid_unknown_fields=True,
 class Restore(Struct, frozen=True, array_like=True, tag=10, forbid_unknown_fields=True, gc=False):
     """Execute one step of restoring the backup with this checksum, unless the step is already done.
 
-    Step 0 requires an empty store, and advances it to `revision`. Until the last step, the store rejects other commands
-    and no key expires.
+    Step 0 requires an empty store, and advances the store's revision to `revision`. Until the last step, the store
+    rejects other commands and no key expires.
     """
 
     backup: Key
@@ -376,7 +378,7 @@ class Deleted(Struct, frozen=True, array_like=True, tag=2, gc=False):
 class Refused(Struct, frozen=True, array_like=True, tag=3, gc=False):
     """The result if a key does not have the expected revision, or if the value for an Add is not a number.
 
-    `current` is its item, or None if it is missing. This result is always false.
+    `current` is the key's item, or None if the key is missing. This result is always false.
     """
 
     current: Item | None
@@ -408,7 +410,7 @@ class TimeLeft(Found, frozen=True, tag=9):
 class Branch(Struct, frozen=True, array_like=True, tag=5, gc=False):
     """Whether the conditions of a transaction held, and the result of each operation that was executed.
 
-    It is true only if the conditions held.
+    A Branch is true only if the conditions held.
     """
 
     succeeded: bool

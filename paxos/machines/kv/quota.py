@@ -3,9 +3,10 @@
 The state consists of the keys and the stored fields of replicated classes. A key's size is its name, its value and a
 fixed overhead. Every replica must reach the same decision, so no release may change these rules or numbers.
 
-Each replica frees garbage at its own pace (items.py). Garbage counts until it is freed, so a replica frees it before
-rejecting a write. Claims count too, but are never rejected, so that a client can take a lock in order to empty a full
-store. An ExemptTransaction is never rejected either, so that a scheduled job can empty the store.
+Each replica frees garbage at its own pace (items.py). Garbage counts against the quota until it is freed. So a replica
+frees its garbage before rejecting a write, or else replicas could decide differently. Claims count too, but are never
+rejected, so that a client can take a lock in order to empty a full store. An ExemptTransaction is never rejected
+either, so that a scheduled job can empty the store.
 
 Freeing a million garbage items takes about 1.5 s. While the state is far above its quota, a write that follows a large
 deletion can therefore pause each replica for that long.
@@ -79,7 +80,7 @@ class Quota:
 
     @property
     def is_rejecting(self) -> bool:
-        """Whether a write was rejected under this quota, and there is still too little space for it."""
+        """Whether this quota has rejected a write, and there is still too little space for that write."""
         return self._needed_bytes > max(0, self.limit_bytes - self.used_bytes)
 
     @property
@@ -118,13 +119,13 @@ class Quota:
         return True
 
     def _record_rejection(self, growth_bytes: int) -> None:
-        """Record how much space a rejected write needs, unless it would not even fit in an empty store."""
+        """Record how much space a rejected write needs, unless the write is too large even for an empty store."""
         if growth_bytes <= self.limit_bytes:
             margin_bytes = min(_MARGIN_BYTES, self.limit_bytes // 10)
             self._needed_bytes = min(self.limit_bytes, growth_bytes + margin_bytes)
 
     def admits(self, command: KeyValueCommand, revision: int) -> bool:
-        """Return whether a command fits within the quota. `revision` is the revision that it would get."""
+        """Return whether a command fits within the quota. `revision` is the revision that the command would get."""
         written, prefixes = _changes(self._steps_of(command), revision)
         growth_bytes = sum(counted_bytes(key, value) for key, value in written.items() if value is not None)
         # A prefix may have millions of keys, so scan them only until their size offsets the writes.

@@ -151,7 +151,7 @@ class FrozenKeys:
             deque(check if end >= len(self.items) else islice(check, count), maxlen=0)
 
     def _milliseconds_left(self, key: str) -> int:
-        """Return the key's remaining time, which is at least 1, or 0 if the key has no time to live."""
+        """Return the key's remaining milliseconds (at least 1), or 0 if the key has no time to live."""
         if (lifetime := self.lifetimes.get(key)) is None:
             return 0
         return max(1, lifetime.milliseconds_left(self.clock))
@@ -160,7 +160,7 @@ class FrozenKeys:
 def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> None:
     """Add the keys of a backup, with their revisions, to a store that has no garbage.
 
-    Large values arrive in chunks, so if a key already exists, the value is appended to it.
+    Large values arrive in chunks, so if a key already exists, the chunk is appended to the key's value.
     """
     for key in keys:
         if (previous := items.by_key.get(key.key)) is not None:

@@ -2,8 +2,8 @@
 
 - Keys are strings, sorted by code point. Values are bytes.
 - Every command that changes anything gets the next revision: 1, 2, 3 … A key has the revision of its latest write.
-- An ephemeral key is deleted when the session that last wrote it ends. A key with a time to live is deleted by a tick
-  after it expires.
+- An ephemeral key is deleted when the session that last wrote it ends. Once a key's time to live has passed, a tick
+  deletes the key.
 - A transaction checks its conditions, and then atomically executes one of two lists of operations.
 - A command that would grow the state beyond the quota is rejected as a whole (quota.py).
 - Results have a size limit. A larger result is truncated and flagged as such.
@@ -193,7 +193,7 @@ class KeyValue:
         self._revision = self._latest_revision
 
     def compact(self, first_revision: int) -> bool:
-        """Drop the changes below this revision and the TTLs of deleted keys. Return False if such TTLs remain."""
+        """Drop the changes below this revision and the TTLs of deleted keys. Return False if more TTLs remain."""
         self._history.forget_before(first_revision)
         self._items.free_leftovers(self._items.leftover_count)
         return self.lifetimes.remove_orphans(self._items.by_key)
@@ -403,7 +403,7 @@ class KeyValue:
         return TimeLeft((item,), self._revision, ttl=self.lifetimes.seconds_left(key, clock))
 
     def _write_keeping(self, write: Put | CompareAndSet) -> KeyValueResult:
-        """Execute a write and, if it succeeds, restore the lifetime that it cleared."""
+        """Execute a write and, if it succeeds, give the key its previous lifetime back."""
         # The lifetime of a missing key is an orphan, which must not expire the new key.
         kept = self.lifetimes.by_key.get(write.key) if self._items.find(write.key) else None
         result = self._execute(write)
@@ -448,7 +448,7 @@ class KeyValue:
     def _transact(self, command: Transaction) -> Branch:
         """Execute the branch that the conditions select. Reads that exceed the size limit return no items.
 
-        Write results omit their `previous` item, because the limit does not account for it.
+        Write results omit their `previous` item, because the size limit does not count those items.
         """
         succeeded = all_hold(command, self._items)
         budget = _BRANCH_BYTES
@@ -586,7 +586,7 @@ class KeyValue:
         return Deleted(self._revision + 1, 1, item if command.previous else None)
 
     def _delete_prefix(self, prefix: str) -> Deleted:
-        """Delete all keys with the prefix. Their TTLs remain, because there may be millions to look up."""
+        """Delete all keys with the prefix. Their TTLs are left behind, because there may be millions to look up."""
         removed = self._items.keys.remove_prefix(prefix)
         self._session_keys.remove_prefix(prefix, removed, self._items.by_key)
         self._discard(removed)

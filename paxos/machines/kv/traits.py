@@ -1,6 +1,7 @@
 """The properties of a command that the store, the leader and the client need before it is executed.
 
-traits_of() has no default case and Traits has no default values, so mypy fails until a new command specifies them all.
+traits_of() has no default case and Traits has no default values, so mypy fails until a new command specifies all its
+traits.
 """
 
 from enum import Enum
