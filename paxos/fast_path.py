@@ -141,9 +141,9 @@ class LeaderFastPath:
         return Send(client, Results((result,), report.slot + 1)) if result.kind is _DONE else None
 
     def settle(self, executed: Effects, *, is_answered: bool) -> Effects:
-        """Advance the roles past the chosen slot, and return the resulting effects together with the replica's.
+        """Advance the roles past the chosen slot, and return their effects merged with `executed`.
 
-        If answer() returned None, the roles receive the replica's report, and the actor must flush them.
+        If answer() returned None, the roles receive the replica's result, and the actor must call their flush().
         """
         chosen = self._chosen
         self._learner.settle(chosen.slot)

@@ -160,8 +160,8 @@ class Network:
 class Recording:
     """The messages that the actors of a network have sent to decide their value. print() shows one line for each.
 
-    `network.record()` creates one. Its events have the fields of `redpaxos trace -o json`, with `source` and `target`
-    for from and to.
+    `network.record()` creates one. Its events have the fields of `redpaxos trace -o json`, but "from" and "to" are
+    named `source` and `target`.
 
     >>> network = memory_network()
     >>> recording = network.record()

@@ -35,7 +35,7 @@ _MAX_HEARTBEATS = 700
 
 
 class Transferee(Observing):
-    """The log's transferee on one node."""
+    """Handles this node's part when leadership is transferred to it."""
 
     handles = get_args(TransfereeMessage)
     # While it is idle, the transferee needs only the last of several chosen slots (paxos/role_group.py).

@@ -229,7 +229,7 @@ def _unfinished_count(executor: Any) -> int:
 
 
 def _submit(submit: Callable[[Job, list[datetime]], None], job: Job, run_times: list[datetime]) -> None:
-    """Call the executor's original `submit`, and record in a reserved job whether its runs were accepted."""
+    """Call the executor's original `submit`, and set a reserved job's `run_state` according to the result."""
     if not isinstance(job, ReservedJob):
         return submit(job, run_times)
     if job.run_state is RunState.REFUSED:  # A signal handler has called shutdown() on the scheduler's own thread.

@@ -168,7 +168,7 @@ class Timetable:
         return [item.key.removeprefix(self._jobs) for item in self.jobs()]
 
     def due(self, now: datetime) -> list[Due]:
-        """Return the jobs that are due, the earliest first. This also deletes stale picks."""
+        """Return the jobs that are due, the earliest first. This also deletes expired claims on them."""
         items: list[Item] = []
         while True:
             page = self._store.ls(self._due, end=self._after(now), after=items[-1].key if items else None)

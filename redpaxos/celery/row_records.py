@@ -224,8 +224,8 @@ def _counts_since(entry: RowEntry, known: _RowRecord | None, now: datetime) -> d
 def _count_from(entry: RowEntry, since: datetime | None, zone: tzinfo) -> None:
     """Set the entry's last run time to `since`, from which Celery computes the next run.
 
-    If the row has not been sent since its start time, the last run time is set to before the start. An interval row is
-    then first due at its start time, and a crontab row at its first matching time from then on.
+    A row with a start time gets an earlier last run time until its task has been sent. An interval is then first due
+    at the start time, and a crontab at the first matching time from then on.
     """
     start = entry.row.starts_at
     if start and (since is None or since < start):

@@ -403,7 +403,7 @@ class LiveField:
                 del self._used[key]
 
     def _has_part_alias(self, mutable: Iterable[object]) -> bool:
-        """Return whether any of these objects is referenced from outside the state and this field's bookkeeping."""
+        """Return whether any of these objects has a reference that neither the state nor this LiveField holds."""
         parts = list(mutable)
         if has_alias_of_vars(parts):
             return True

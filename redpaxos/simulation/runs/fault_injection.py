@@ -421,7 +421,7 @@ class Nemesis:
         return not self._has_lost_disk or self._is_core_admitted()
 
     def begin_recovery(self) -> None:
-        """End all faults, and start the core. Stop all other nodes, as soon as the core is admitted."""
+        """End all faults, and start the nodes of `Plan.core`. Once they may vote, stop all other nodes."""
         self._is_recovering = True
         self._world.note("nemesis", f"calm: the core is {' '.join(self._plan.core)}")
         network = self._network
