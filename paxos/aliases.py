@@ -6,8 +6,6 @@ An option's alias applies to its flag, environment variable, key in the configur
 from collections.abc import Mapping
 from typing import Any
 
-from msgspec import UNSET
-
 from redpaxos.paxos.errors import ConfigurationError
 
 ALIASES = {
@@ -32,6 +30,8 @@ ALIASES = {
 
 def resolve_aliases(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the values under their current names. Raises ConfigurationError if a name and its alias disagree."""
+    from msgspec import UNSET  # `redpaxos --help` imports this module, and must start quickly.
+
     if any(given.get(alias) is UNSET for alias in ALIASES):
         # This is asdict() of a Settings object. An alias that the program has set since overrides the copied value.
         current = {key: value for key, value in given.items() if key not in ALIASES}
