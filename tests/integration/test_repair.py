@@ -1,9 +1,15 @@
 """Bits flip in the stores of real nodes, which repair them from each other."""
 
 import shutil
+from contextlib import closing
 
 import pytest
 
+from redpaxos.channels.names import Channels
+from redpaxos.paxos.effects import EVERYONE
+from redpaxos.paxos.messages.codec import Codec
+from redpaxos.paxos.messages.wire import Heartbeat
+from redpaxos.transport.open import open_transport
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.monitoring.nodes import metric
 from tests.monitoring.test_rollout import run
@@ -32,8 +38,24 @@ def fill(cluster, **settings):
         client.propose(OLD, id="old", timeout=20)
         for value in LATER:
             client.propose(value, timeout=20)
-        # The acceptors learn from heartbeats which votes are for chosen slots. A complete check of the keys takes many.
-        eventually(lambda: all("key_check_age_seconds" in each for each in client.status() if "slots" in each))
+        # An acceptor can repair a vote once a heartbeat has told it that the slot is chosen.
+        await_heartbeat(cluster, chosen_through=len(LATER))
+        # Redis delivers this request after that heartbeat.
+        eventually(lambda: sum("promised" in report for report in client.status()) == len(MEMBERS))
+
+
+def await_heartbeat(cluster, chosen_through):
+    """Wait until the leader announces that all slots below this one are chosen."""
+    codec, announced = Codec(cluster.name, b""), []
+
+    def receive(channel, payload):
+        messages = [item.message for item in codec.decode(payload, channel).messages]
+        announced.extend(message.chosen_through for message in messages if isinstance(message, Heartbeat))
+
+    with closing(open_transport(cluster.server.unix_url)) as transport:
+        for node in MEMBERS:
+            transport.subscribe(Channels(cluster.name).outgoing(EVERYONE, node), receive)
+        eventually(lambda: max(announced, default=0) >= chosen_through)
 
 
 def flip(cluster, node, store):
