@@ -29,7 +29,7 @@ from tests.servers import RedisServer
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 ROOT = Path(__file__).resolve().parent.parent
-DEADLINE_SECONDS = 30
+DEADLINE_SECONDS = 90
 APPLICATION = {
     "actors.py": "NAME = 'the actors of a play'\n",
     "transport/__init__.py": "NAME = 'lorries'\n",

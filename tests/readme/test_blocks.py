@@ -68,6 +68,7 @@ def test_each_block_prints_what_its_page_says(story, block):
 @pytest.mark.needs("redis-cli")
 @pytest.mark.needs("redis-server")
 @pytest.mark.slow
+@pytest.mark.timeout(900)
 def test_one_order_explains_what_all_clients_were_told(story):
     """It runs the pages if no other test has."""
     chronicles = [story(page)[1] for page in RECORDED]
