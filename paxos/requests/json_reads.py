@@ -65,22 +65,23 @@ _NO_LEADER = "unknown: no leader is confirmed by a quorum, try later"
 _NO_ROOM = f"unknown: {OVERLOADED}"
 
 
-class _Page(Struct, omit_defaults=True):
+# Add new fields in the middle: a shell script may match the start or the end of a response.
+class _Page(Struct, omit_defaults=True, kw_only=True):
     read: int
     entries: list[Raw]
+    cluster_id: str = ""
     first_revision: int
     next_revision: int
     end_revision: int
     id: str = ""
-    cluster_id: str = ""
 
 
-class _Refusal(Struct, omit_defaults=True):
+class _Refusal(Struct, omit_defaults=True, kw_only=True):
     read: int
     reason: str
+    cluster_id: str = ""
     first_revision: int = 0
     id: str = ""
-    cluster_id: str = ""
 
 
 class _WaitingRead(Struct):
@@ -94,7 +95,7 @@ def _reply(read: JsonRead, answer: _Page | _Refusal) -> Effects:
 
 
 def _refuse(read: JsonRead, reason: str) -> Effects:
-    return _reply(read, _Refusal(read.first_revision, reason, id=read.id))
+    return _reply(read, _Refusal(read=read.first_revision, reason=reason, id=read.id))
 
 
 class JsonReadHandler:
@@ -204,11 +205,22 @@ class JsonReadHandler:
         cluster_id = self._cluster_id.known
         if start < first_revision:
             reason = f"revision {start} is trimmed: the log begins at revision {first_revision}"
-            return _reply(read, _Refusal(start, reason, first_revision, read.id, cluster_id)), _READ_SECONDS
+            refusal = _Refusal(
+                read=start, reason=reason, cluster_id=cluster_id, first_revision=first_revision, id=read.id
+            )
+            return _reply(read, refusal), _READ_SECONDS
         end_revision = max(end_revision, first_revision)
         entries, cost_seconds = self._read_entries(start, end_revision, read.limit)
         texts = list(map(Raw, chosen_texts(LOG, entries)))
-        page = _Page(read.first_revision, texts, first_revision, start + len(texts), end_revision, read.id, cluster_id)
+        page = _Page(
+            read=read.first_revision,
+            entries=texts,
+            cluster_id=cluster_id,
+            first_revision=first_revision,
+            next_revision=start + len(texts),
+            end_revision=end_revision,
+            id=read.id,
+        )
         return _reply(read, page), cost_seconds
 
     def _read_entries(self, start: int, end_revision: int, limit: int) -> tuple[list[Entry], float]:

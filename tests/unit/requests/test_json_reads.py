@@ -135,6 +135,7 @@ def test_a_page_and_a_trimmed_refusal_include_the_cluster_id() -> None:
     leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED), encode_batch(FIRST, [Trim(2, 1)]))
     leader.cluster_id.adopt(CLUSTER_ID)
     assert [leader.read(revision)["cluster_id"] for revision in (1, 2, 99)] == [CLUSTER_ID] * 3
+    assert [list(leader.read(revision))[-1] for revision in (1, 2)] == ["first_revision", "end_revision"]
 
 
 def test_a_new_cluster_sends_no_page_before_it_has_an_id() -> None:
