@@ -53,8 +53,8 @@ def test_without_redis_it_prints_the_rest_and_why(redpaxos, tmp_path):
     assert "hush" not in result.output
     assert result.stdout.startswith(f"versions:\n  redpaxos: {__version__}\n")
     assert f"servers:\n  {tmp_path}/none:\n    connection: failed: " in result.stdout
-    assert "status:\n  healthy: false\n  line: " in result.stdout
-    assert "  well: false" in result.stdout.splitlines()  # The former name, which scripts may search for.
+    assert "status:\n  well: false\n  line: " in result.stdout  # The former name, which scripts may search for.
+    assert result.stdout.endswith("\n  healthy: false\n")
 
 
 @pytest.mark.parametrize("command", ["echo hush", "PASSWORD=hush fetch", "/hush/fetch --token hush"])

@@ -137,8 +137,8 @@ def doctor(
 def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Print versions, settings and status for a bug report.
 
-    Omits secrets, passwords, the login command, and all keys and values. Includes server addresses and the names of the
-    cluster, its nodes and its replicated classes.
+    Omits secrets, passwords, the credentials command, and all keys and values. Includes server addresses and the names
+    of the cluster, its nodes and its replicated classes.
 
     Nodes do not report their settings, so run this with a node's --config and environment. Changes nothing, and exits
     with 0 even if Redis or the cluster is down.
@@ -158,8 +158,11 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
         "options": shown_options(options),
         "settings": changed_settings(settings),
         "servers": {address.name: server_findings(address, cluster.name, servers) for address in addresses},
-        "status": with_aliases(_status(cluster, timeout)),
     }
+    status = _status(cluster, timeout)
+    is_healthy = status.pop("healthy")
+    # The alias keeps its position, for scripts that read the line after "status:".
+    parts["status"] = {"well": is_healthy, **status, "healthy": is_healthy}
     if as_json:
         print_json(parts | {part: with_aliases(parts[part]) for part in ("options", "settings")})
     else:
