@@ -2,12 +2,14 @@
 
 import inspect
 import re
+from datetime import timedelta
 from functools import partial
 from typing import TYPE_CHECKING, Any, Self, TypeVar
 
 import pykka
 from pykka.messages import ProxyCall
 
+from redpaxos.support.durations import to_seconds
 from redpaxos.support.signatures import signature_of
 
 A = TypeVar("A", bound=pykka.Actor)
@@ -35,13 +37,13 @@ class MemberRef(pykka.ActorRef[A]):
         def __class__(self) -> type:
             return self.actor_class
 
-        def stop(self, *, block: bool = True, timeout: float | None = None) -> Any:
+        def stop(self, *, block: bool = True, timeout: float | timedelta | None = None) -> Any:
             """Stop the actor. Without arguments this calls its own stop(), which a subclass may extend."""
             if not block or timeout is not None or _needs_arguments(self._member.stop):
                 reply = self.ask(ProxyCall(attr_path=("_end_actor",), args=(), kwargs={}), block=False)
                 result = pykka.ThreadingFuture()
                 result.set_get_hook(partial(_was_alive, reply))
-                return result.get(timeout=timeout) if block else result
+                return result.get(timeout=to_seconds(timeout)) if block else result
             was_alive = self.is_alive()
             own_result = self._member.stop()
             return was_alive if own_result is None else own_result

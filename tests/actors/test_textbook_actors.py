@@ -6,6 +6,7 @@ import sys
 import threading
 from contextlib import ExitStack, suppress
 from dataclasses import replace
+from datetime import timedelta
 from queue import SimpleQueue
 
 import fakeredis
@@ -100,6 +101,10 @@ def test_an_actor_stops_without_blocking(network):
     acceptor = Acceptor.start(network, 1, [1])
     assert acceptor.stop(block=False).get(timeout=SECONDS)
     assert (acceptor.is_alive(), acceptor.stop(timeout=SECONDS)) == (False, False)
+
+
+def test_the_timeout_of_stop_may_be_a_timedelta(network):
+    assert Acceptor.start(network, 1, [1]).stop(timeout=timedelta(seconds=SECONDS))
 
 
 def test_each_role_receives_its_messages_decoded(network):
