@@ -47,6 +47,11 @@ def with_aliases(values: Mapping[str, Any]) -> dict[str, Any]:
     return {**values, **{alias: values[name] for alias, name in ALIASES.items() if name in values}}
 
 
+def name_with_alias(name: str) -> str:
+    """Return a name for an error message, together with its alias, because the user may have written either."""
+    return " or its alias ".join(with_aliases({name: None}))
+
+
 def alias_conflict(alias: str, name: str) -> ConfigurationError:
     """Return the error for a name and an alias whose values differ.
 

@@ -30,7 +30,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from redpaxos.errors import AddressError, RejectedError
 from redpaxos.invalid import why_invalid
-from redpaxos.paxos.aliases import ALIASES, alias_conflict, resolve_aliases
+from redpaxos.paxos.aliases import ALIASES, alias_conflict, name_with_alias, resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
@@ -210,7 +210,7 @@ def servers_in(options: dict[str, Any], servers: "Servers") -> "Servers":
     if file and command:
         raise ConfigurationError("use either --credentials-file or --credentials-command; an empty value turns one off")
     if file and not isinstance(file, str | os.PathLike):
-        raise ConfigurationError(f"credentials_file must be a path, found {type(file).__name__}")
+        raise ConfigurationError(f"{name_with_alias('credentials_file')} must be a path, found {type(file).__name__}")
     if file:
         return WithLogin(servers, file=os.path.abspath(expand_home(file)))
     return WithLogin(servers, command=_words_of(command)) if command else servers

@@ -22,8 +22,16 @@ def test_the_defaults_work_together() -> None:
     [(name, value) for name in NUMBERS for value in (0, -1, math.nan) if value or name not in UNLIMITED_BY_ZERO],
 )
 def test_a_setting_that_is_not_above_zero_is_refused_by_its_name(name: str, value: float) -> None:
-    with pytest.raises(ConfigurationError, match=f"{name} must be above 0, found {value}"):
+    with pytest.raises(ConfigurationError, match=rf"^{name}( or its alias \w+)? must be above 0, found {value}"):
         msgspec.structs.replace(Settings(), **{name: value}).checked()
+
+
+@pytest.mark.parametrize(
+    ("alias", "value"), [("kept_entry_count", -1), ("patience_seconds", 1e9), ("highest_release", 1000)]
+)
+def test_an_error_names_the_alias_that_the_user_wrote(alias: str, value: float) -> None:
+    with pytest.raises(ConfigurationError, match=f" or its alias {alias} must be"):
+        Settings(**{alias: value}).checked()
 
 
 def test_proposals_may_always_go_to_all() -> None:
@@ -42,7 +50,7 @@ def test_an_election_that_starts_before_the_second_heartbeat_is_refused() -> Non
 @pytest.mark.parametrize("name", [name for name in SETTING_NAMES if name.endswith("_seconds")])
 @pytest.mark.parametrize("value", [math.inf, 1e300, 86_401])
 def test_a_time_of_more_than_a_day_is_refused_by_its_name(name: str, value: float) -> None:
-    with pytest.raises(ConfigurationError, match=f"{name} must be at most 86400, found"):
+    with pytest.raises(ConfigurationError, match=rf"^{name}( or its alias \w+)? must be at most 86400, found"):
         msgspec.structs.replace(Settings(), **{name: value}).checked()
 
 
