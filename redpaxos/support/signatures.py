@@ -14,9 +14,10 @@ if sys.version_info >= (3, 14):
 
 
 def signature_of(function: Callable[..., object], *, follow_wrapped: bool = True) -> inspect.Signature:
-    """Return the signature. Use it only for its parameters, because its annotations may be strings."""
+    """Return the signature. Use it only for its parameters, because its annotations may be forward references."""
     if sys.version_info >= (3, 14):
-        return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.STRING)
+        # Format.STRING would reject valid annotations, such as one that contains an f-string.
+        return inspect.signature(function, follow_wrapped=follow_wrapped, annotation_format=Format.FORWARDREF)
     return inspect.signature(function, follow_wrapped=follow_wrapped)
 
 

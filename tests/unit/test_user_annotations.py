@@ -2,6 +2,7 @@
 
 import sys
 from datetime import date
+from typing import Annotated
 
 import pytest
 
@@ -11,12 +12,17 @@ from redpaxos.client.ephemeral import check_callback
 from redpaxos.once import once
 from redpaxos.once.keys import key_function, key_of_all_arguments
 from redpaxos.once.results import _return_annotation
+from redpaxos.paxos.machines.classes.exceptions import details_of
 from redpaxos.transport.custom import open_own
 
 SOURCE = """
 def bill(number: int, database: Missing | None = None) -> date: ...
 def load(number: int) -> list[Missing]: ...
 def callback(reason: Missing = None) -> Missing: ...
+def limited(number: Annotated[int, f"at most {LIMIT}", dict(**{"above": 0})]) -> None: ...
+
+class LateError(Exception):
+    def __init__(self, due: date, context: Missing = None): ...
 
 class Bus:
     def __init__(self, broker: Missing = None): ...
@@ -32,7 +38,7 @@ class Voter(Member):
 @pytest.fixture
 def user():
     """Return the names of a module with such annotations."""
-    names = {"date": date, "Member": Member}
+    names = {"date": date, "Member": Member, "Annotated": Annotated, "LIMIT": 10}
     exec(SOURCE if sys.version_info >= (3, 14) else f"from __future__ import annotations\n{SOURCE}", names)
     return names
 
@@ -41,6 +47,17 @@ def test_a_job_is_defined_and_has_its_key(user):
     assert once(key="invoice/{number}")(user["bill"]).__name__ == "bill"
     assert key_function("invoice/{number}", user["bill"])(7).text == "invoice/7"
     assert key_of_all_arguments("load/", user["load"])(7).text == "load/{'number': 7}"
+
+
+def test_an_annotation_may_contain_any_expression(user):
+    assert key_function("order/{number}", user["limited"])(7).text == "order/7"
+
+
+@pytest.mark.skipif(sys.version_info < (3, 14), reason="older versions evaluate all annotations or none")
+def test_an_exception_keeps_an_attribute_even_if_another_cannot_be_evaluated(user):
+    error = user["LateError"](date(2030, 1, 1))
+    error.due, error.context = date(2030, 1, 1), "text"
+    assert None not in details_of(error).attributes.values()
 
 
 def test_the_return_annotation_counts_even_if_another_cannot_be_evaluated(user):

@@ -39,8 +39,8 @@ _CLASS_ADVICE = "change a field of the instance to replicate it, or annotate it 
 _HINT_OPTIONS: dict[str, Any] = {"format": 3} if sys.version_info >= (3, 14) else {}
 
 
-def class_hints(kind: type) -> dict[str, Any]:
-    """Return the annotations of a class."""
+def class_hints(kind: object) -> dict[str, Any]:
+    """Return the annotations of a class or of its `__init__`."""
     return get_type_hints(kind, include_extras=True, **_HINT_OPTIONS)
 
 

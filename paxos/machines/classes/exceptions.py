@@ -8,11 +8,12 @@ like an argument (paxos/machines/classes/passing.py), using the annotation of th
 from contextlib import suppress
 from functools import lru_cache
 from types import MemberDescriptorType
-from typing import Any, get_type_hints
+from typing import Any
 
 from msgspec import Struct
 from msgspec.msgpack import encode
 
+from redpaxos.paxos.machines.classes.body import class_hints
 from redpaxos.paxos.machines.classes.passing import Passed
 from redpaxos.paxos.machines.raised import Raised
 
@@ -54,7 +55,7 @@ def attribute_of(kind: type, name: str) -> Passed:
     # The annotations in the body of the class come first, then those of each `__init__`.
     for place in (kind, *(vars(base).get("__init__") for base in kind.__mro__)):
         with suppress(KeyError, NameError, TypeError):
-            return Passed(what, get_type_hints(place, include_extras=True)[name], is_exact=True)
+            return Passed(what, class_hints(place)[name], is_exact=True)
     return Passed(what, Any, is_exact=True)
 
 
