@@ -47,6 +47,13 @@ def test_without_nodes_it_reports_the_server_and_no_password_or_secret(redpaxos,
     assert report["status"]["line"].startswith("no node responds")
 
 
+def test_the_text_also_has_the_former_name_of_a_setting(redpaxos, tmp_path):
+    (tmp_path / "n1.toml").write_text("[settings]\nkept_entry_count = 5000\n")
+    options = ("--config", str(tmp_path / "n1.toml"), "--redis", f"unix://{tmp_path}/none", "--timeout", "0.2")
+    result = redpaxos("report", "--cluster", "demo", *options)
+    assert "settings:\n  retention_entries: 5000\n  kept_entry_count: 5000\n" in result.stdout
+
+
 def test_without_redis_it_prints_the_rest_and_why(redpaxos, tmp_path):
     result = redpaxos("report", "--cluster", "demo", "--redis", f"unix://{tmp_path}/none?password=hush")
     assert result.exit_code == 0

@@ -155,8 +155,8 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     settings = options.pop("settings")
     parts: dict[str, dict[str, Any]] = {
         "versions": versions(),
-        "options": shown_options(options),
-        "settings": changed_settings(settings),
+        "options": with_aliases(shown_options(options)),
+        "settings": with_aliases(changed_settings(settings)),
         "servers": {address.name: server_findings(address, cluster.name, servers) for address in addresses},
     }
     status = _status(cluster, timeout)
@@ -164,7 +164,7 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     # The alias keeps its position, for scripts that read the line after "status:".
     parts["status"] = {"well": is_healthy, **status, "healthy": is_healthy}
     if as_json:
-        print_json(parts | {part: with_aliases(parts[part]) for part in ("options", "settings")})
+        print_json(parts)
     else:
         _print_outline(parts)
 
