@@ -5,7 +5,8 @@
 #
 # It evicts the outdated pods. Unlike a rolling update, an eviction obeys the disruption budget, so a ready pod stops
 # only while all others are ready. While a pod stays unready, the script waits: repair that pod, or set a working image
-# and run the script again. It is safe to interrupt.
+# and run the script again. If several pods are unready, the budget allows no eviction: `kubectl delete pod` those.
+# The script is safe to interrupt.
 set -eu
 nodes=app.kubernetes.io/name=redpaxos
 

@@ -47,8 +47,8 @@ spec:
   # After an outage no pod should wait for another, since any two are a quorum.
   podManagementPolicy: Parallel
   # A rolling update of parallel pods ignores the disruption budget, and stops a pod while another is unready, which loses
-  # the quorum. Use kubernetes-rollout.sh instead.
-  updateStrategy: {type: OnDelete}
+  # the quorum. Use kubernetes-rollout.sh instead. The null removes the default of an existing StatefulSet.
+  updateStrategy: {type: OnDelete, rollingUpdate: null}
   selector:
     matchLabels: {app.kubernetes.io/name: redpaxos}
   template:

@@ -68,7 +68,7 @@ def test_the_budget_and_the_service_find_the_pods_and_a_quorum_stays():
     assert budget["selector"]["matchLabels"] == KINDS["Service"]["spec"]["selector"] == POD["metadata"]["labels"]
     assert budget["maxUnavailable"] < KINDS["StatefulSet"]["spec"]["replicas"] / 2
     # A rolling update would ignore the budget.
-    assert KINDS["StatefulSet"]["spec"]["updateStrategy"] == {"type": "OnDelete"}
+    assert KINDS["StatefulSet"]["spec"]["updateStrategy"] == {"type": "OnDelete", "rollingUpdate": None}
 
 
 @pytest.mark.slow
