@@ -27,6 +27,13 @@ def test_a_changed_class_may_replay_old_calls_to_a_different_state_until_the_con
 
 
 @pytest.mark.slow
+def test_a_node_whose_class_changed_before_the_conversion_recovers_with_its_previous_version():
+    result = run(643682988)
+    assert result.violation is None, result.report()
+    assert result.fired["deployment reverted"]
+
+
+@pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_the_runs_cover_deployments_finalization_and_stale_changes():
     """Runs clusters until each situation has occurred. A stale change takes dozens of runs."""

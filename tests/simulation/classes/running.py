@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.classes.replicated import NoResult
+from redpaxos.paxos.machines.classes.stored import OLD_STATE_ADVICE
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.releases import CHANGES_RELEASE
@@ -37,6 +38,8 @@ class ClassSimulation(Simulation):
         DICE.seed(seed)
         self._is_new_cluster = all(node.release >= CHANGES_RELEASE for node in plan.nodes)
         self._had_old_state = False
+        # For each node, its state machines before the latest deployment.
+        self._previous_machines = {}
         for node in self.nodes.values():
             node.machines = tuple(_machines(FirstBook).items())
         for deployment in deployments:
@@ -53,11 +56,29 @@ class ClassSimulation(Simulation):
 
     def _deploy(self, deployment: Deployment) -> None:
         if self._is_new_cluster or not self._book.takes_calls:
+            self._previous_machines[deployment.node] = self.nodes[deployment.node].machines
             self.nodes[deployment.node].machines = tuple(_machines(deployment.version).items())
             if deployment.version is not FirstBook:
                 self.invariants.replicas.changed_nodes.add(deployment.node)
             self.world.note(deployment.node, f"gets {deployment.version.__name__}")
             self.world.fired["deployment"] += 1 if deployment.at else 0
+
+    def _fail_node(self, node: str, error: BaseException) -> None:
+        """Follow the advice of a node whose class was changed before it had executed the conversion.
+
+        Such a node may stop, as documented. It must then run with its previous version, so a second failure counts.
+        """
+        is_changed = node in self.invariants.replicas.changed_nodes and node in self._previous_machines
+        if is_changed and OLD_STATE_ADVICE in str(error):
+            self.world.at(self.world.now, partial(self._revert_deployment, node))
+        else:
+            super()._fail_node(node, error)
+
+    def _revert_deployment(self, node: str) -> None:
+        if node in self._previous_machines:
+            self.nodes[node].machines = self._previous_machines.pop(node)
+            self.world.fired["deployment reverted"] += 1
+            self.nodes[node].start()
 
     async def _serve(self, client, serve, request: Request):
         """Send a request as a proxy would, which makes no call until the cluster version supports classes."""
