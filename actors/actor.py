@@ -100,7 +100,8 @@ class RoleActor(pykka.ThreadingActor):
 
     def _serve(self) -> None:
         while self._mailbox.wait():
-            self._cycle.run()
+            if not self._cycle.is_start_aborted:
+                self._cycle.run()
 
     def _run(self, step: Callable[[], None]) -> None:
         try:

@@ -81,6 +81,8 @@ class Cycle:
         self._answer_decree: AnswerDecree = decline
         self._node = wiring.context.node
         self._identity = wiring.storage.identity
+        # Whether the node was stopped during start(). The roles may then be missing, so no cycle may run.
+        self.is_start_aborted = False
         # The log's roles. Empty until the actor has started.
         self._log = RoleGroup(self._node, ())
         # The roles of each active decree.
@@ -145,7 +147,7 @@ class Cycle:
             self._wiring.host.begun()
         except TransportClosedError:
             # The node was stopped while this actor was starting. That is not a failure, and stop() follows.
-            pass
+            self.is_start_aborted = True
         except Exception as error:
             try:
                 self._discard_wrong_snapshot(error)

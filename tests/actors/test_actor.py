@@ -22,6 +22,7 @@ class RecordingCycle:
     """Runs once, and records its calls."""
 
     kind = "acceptor"
+    is_start_aborted = False
 
     def __init__(self, error=None):
         self.mailbox = Mailbox()

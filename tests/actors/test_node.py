@@ -23,7 +23,7 @@ from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import PeerStore, Record, RoundUsed
 from redpaxos.textbook import memory_network
-from redpaxos.transport.base import Deliver, Transport, TransportError
+from redpaxos.transport.base import Deliver, Transport, TransportClosedError, TransportError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
 from tests.servers import RedisServer
@@ -252,6 +252,24 @@ def test_a_node_whose_second_actor_cannot_start_leaves_no_acceptor_behind(monkey
     for store in stores.values():
         with pytest.raises(StorageError, match="is closed"):
             store.peer_stores()
+
+
+def test_an_actor_whose_start_is_aborted_ignores_its_mailbox(monkeypatch, caplog):
+    """A stop or restart can close the transport after a first message has arrived, and before the roles exist."""
+    aborted = threading.Event()
+
+    def subscribe(cycle):
+        cycle._wiring.mailbox.wake()  # noqa: SLF001
+        aborted.set()
+        raise TransportClosedError("closed")
+
+    monkeypatch.setattr(ProposerCycle, "subscribe", subscribe)
+    config = NodeConfig("n1", "demo", MEMBERS)
+    node = Node(config, MemoryTransport(MemoryHub()), lambda store: MemoryStorage("demo", "n1", store))
+    node.start()
+    assert aborted.wait(DEADLINE_SECONDS)
+    node.stop()
+    assert [record for record in caplog.records if record.levelname == "ERROR"] == []
 
 
 def test_a_node_stops_while_its_restart_waits_for_a_stalled_disk(cluster, monkeypatch):
