@@ -39,6 +39,7 @@ def reporting_syncs(file_system: FileSystem) -> contextlib.AbstractContextManage
             ("redpaxos.actors.storage.opening", "Database", partial(_SyncReportingDatabase, file_system)),
             ("redpaxos.actors.storage.write_behind", "Worker", SynchronousExecutor),
             ("redpaxos.actors.storage.snapshot_file", "Worker", SynchronousExecutor),
+            ("redpaxos.actors.storage.id_files", "Worker", SynchronousExecutor),
             ("redpaxos.actors.storage.database", "_FIRST_BITS", _FILTER_BITS),
         )
     )
