@@ -8,9 +8,10 @@ from msgspec.structs import replace
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.runs.simulation import run
-from redpaxos.simulation.scenarios.fault_kinds import FAULTS, JOINED, REMOVED, REPLACED, RETURNED
+from redpaxos.simulation.scenarios.fault_kinds import FAULTS, JOINED, PAGE_LOST, REMOVED, REPLACED, RETURNED
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
-from redpaxos.simulation.scenarios.targeted.members import changing_members
+from redpaxos.simulation.scenarios.swarm import draw
+from redpaxos.simulation.scenarios.targeted.members import changing_members, tolerates_changes
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.mutations.catalogue.all import BY_NAME
 from tests.mutations.mutant import mutated
@@ -176,3 +177,9 @@ def test_a_membership_bug_is_found(name: str, plan: Plan) -> None:
     with mutated(BY_NAME[name]):
         result = run(plan=upgraded(plan))
     assert result.violation is not None
+
+
+def test_members_do_not_change_in_a_plan_that_damages_a_disk() -> None:
+    """The damaged node may stop for good, so losing another member would end the quorum."""
+    plan = next(filter(tolerates_changes, map(draw, range(100))))
+    assert not tolerates_changes(replace(plan, faults=(Fault(0.5, PAGE_LOST, plan.members[:1]),)))
