@@ -18,6 +18,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.published.channels import PROPOSE
+from redpaxos.paxos.values import Append
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT
 from tests.fuzz.values import message
 
@@ -45,6 +46,7 @@ _ILLEGAL_NUMBERS: tuple[Any, ...] = (
 )
 _MARK = "\x01\x02mark\x03"
 _MARK_BYTES = msgspec.msgpack.encode(_MARK)
+_NIL = msgspec.msgpack.encode(None)
 # Single MessagePack values that no field accepts.
 _FOREIGN = (
     b"\xc1",  # A byte that MessagePack never uses.
@@ -288,6 +290,8 @@ class CaseGenerator:
         channel, envelope = self._envelope()
         whole = msgspec.msgpack.decode(msgspec.msgpack.encode(envelope))
         places = [place for place in _leaves(whole) if fits(place[0][place[1]])]
+        if part == _NIL:
+            places = [place for place in places if not _is_optional_number(*place)]
         parent, index = self._chance.choice(places)
         parent[index] = _MARK
         return Case(way, channel, HEADER + msgspec.msgpack.encode(whole).replace(_MARK_BYTES, part, 1), "undecodable")
@@ -307,6 +311,13 @@ class CaseGenerator:
         if self._chance.random() < 0.3:
             text = b"\xff" + self._chance.randbytes(self._chance.choice((0, 10, 300)))
         return Case("the JSON channel", CHANNELS.json_channel(PROPOSE), text, BAD_JSON)
+
+
+def _is_optional_number(parent: list[Any], index: int) -> bool:
+    """Return whether this is the condition of an append, the only number in a frame that may be None."""
+    fields = ("tag", *Append.__struct_fields__)
+    is_append = len(parent) == len(fields) and parent[0] == Append.__struct_config__.tag
+    return is_append and fields[index] == "if_last_revision"
 
 
 def _leaves(whole: list[Any]) -> list[tuple[list[Any], int]]:
