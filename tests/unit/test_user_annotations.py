@@ -53,11 +53,13 @@ def test_an_annotation_may_contain_any_expression(user):
     assert key_function("order/{number}", user["limited"])(7).text == "order/7"
 
 
-@pytest.mark.skipif(sys.version_info < (3, 14), reason="older versions evaluate all annotations or none")
 def test_an_exception_keeps_an_attribute_even_if_another_cannot_be_evaluated(user):
     error = user["LateError"](date(2030, 1, 1))
     error.due, error.context = date(2030, 1, 1), "text"
-    assert None not in details_of(error).attributes.values()
+    attributes = details_of(error).attributes
+    assert attributes["context"] is not None
+    # Older versions evaluate all annotations of a function or none, and a date does not round-trip without its own.
+    assert (attributes["due"] is not None) == (sys.version_info >= (3, 14))
 
 
 def test_the_return_annotation_counts_even_if_another_cannot_be_evaluated(user):
