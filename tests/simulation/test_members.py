@@ -179,7 +179,7 @@ def test_a_membership_bug_is_found(name: str, plan: Plan) -> None:
     assert result.violation is not None
 
 
-def test_members_do_not_change_in_a_plan_that_damages_a_disk() -> None:
+def test_members_do_not_change_in_a_plan_that_loses_a_page() -> None:
     """The damaged node may stop for good, so losing another member would end the quorum."""
     plan = next(filter(tolerates_changes, map(draw, range(100))))
     assert not tolerates_changes(replace(plan, faults=(Fault(0.5, PAGE_LOST, plan.members[:1]),)))

@@ -18,7 +18,6 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     REMOVED,
     REPLACED,
     RETURNED,
-    ROW_FLIPPED,
     SNAPSHOT_LOST,
 )
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
@@ -28,9 +27,7 @@ _REPLACEMENT_SHARE = 0.04
 # Another lost disk may be one too many, and a stale log may contradict what a new member has received.
 _OTHER_LOSSES = frozenset(
     ("wipe", "wrong disk", "old copy", "old log", FLIPPED, SNAPSHOT_LOST, REMOVED, RETURNED, *COPIES, EMPTIED)
-)
-# Damage can stop a node for good, which then counts as a lost member.
-_DISK_DAMAGE = frozenset((PAGE_LOST, ROW_FLIPPED))
+) | {PAGE_LOST}  # A lost page stops its node for good.
 _MIN_MEMBER_COUNT = 3
 # The share of new nodes that replace a lost member. The others only join.
 _LOSS_SHARE = 0.7
@@ -49,7 +46,7 @@ def tolerates_changes(plan: Plan) -> bool:
     """Return whether the cluster can tolerate losing a member, and the plan does not yet lose or change any."""
     if any(node.comes_later for node in plan.nodes):
         return False
-    if any(fault.kind in _OTHER_LOSSES | _DISK_DAMAGE for fault in plan.faults):
+    if any(fault.kind in _OTHER_LOSSES for fault in plan.faults):
         return False
     return len(plan.members) >= _MIN_MEMBER_COUNT
 
