@@ -7,6 +7,7 @@ iterations on its own thread instead, or on an event loop (transport/redis/on_lo
 """
 
 import atexit
+import logging
 import os
 import secrets
 import sys
@@ -439,6 +440,19 @@ def _run_on_all(work: Callable[[ClientThread], Work[None]], margin_seconds: floa
         wait_for(task, thread.seconds(CLIENT_TIMEOUT) + margin_seconds)
 
 
+def _wait_for_log_writes() -> None:
+    """Wait until no thread is writing a log record.
+
+    Python aborts at exit if a daemon thread is writing to stderr. The exit handler of `logging` waits for such writes,
+    but new ones can start while the last cleanup blocks. Calling it again would close the program's handlers twice.
+    """
+    loggers = [logging.root, *logging.root.manager.loggerDict.values()]
+    handlers = [handler for logger in loggers if isinstance(logger, logging.Logger) for handler in logger.handlers]
+    for handler in filter(None, [logging.lastResort, *handlers]):
+        handler.acquire()
+        handler.release()
+
+
 class _ExitHandler:
     """Runs the exit cleanup twice, because the program's own exit handlers may run after this one and use locks.
 
@@ -460,6 +474,7 @@ class _ExitHandler:
             for method in reversed(AFTER_LAST_UNLOCK):
                 if (end := method()) is not None:
                     end()
+            _wait_for_log_writes()
 
 
 atexit.register(_ExitHandler())

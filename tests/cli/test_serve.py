@@ -119,6 +119,37 @@ released, forgotten = cluster.lock("released", ttl=600), cluster.lock("forgotten
 released.acquire()
 forgotten.acquire()
 """
+LOGS_DURING_EXIT = """
+import io, logging, os, sys, threading, time
+import redpaxos, redpaxos.node
+
+is_leaving, is_writing = threading.Event(), threading.Event()
+
+class SlowTerminal(io.RawIOBase):
+    def writable(self):
+        return True
+
+    def write(self, data):
+        if b"a request" in bytes(data):
+            is_writing.set()
+            time.sleep(0.5)
+        return os.write(2, data)
+
+def leave(node, leave=redpaxos.node.Node.leave):
+    leave(node)
+    is_leaving.set()
+    is_writing.wait()
+
+def log_request():
+    is_leaving.wait()
+    logging.getLogger("server").warning("a request")
+
+sys.stderr = io.TextIOWrapper(io.BufferedWriter(SlowTerminal()))
+HANDLER
+redpaxos.node.Node.leave = leave
+node = redpaxos.serve()
+threading.Thread(target=log_request, daemon=True).start()
+"""
 OUTLIVES_MAIN = """
 import logging, threading
 import redpaxos
@@ -250,6 +281,15 @@ def test_at_exit_a_node_outlasts_the_exit_handlers_and_the_last_releases(run):
     with redpaxos.serve() as node, node.connect() as client:
         assert not client.lock("released").locked()
         assert not client.lock("forgotten").locked()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    "handler", ["", "logging.getLogger('server').addHandler(logging.StreamHandler())"], ids=["default", "own handler"]
+)
+def test_a_daemon_thread_can_log_while_the_node_stops_at_exit(run, handler):
+    with run(sys.executable, "-c", LOGS_DURING_EXIT.replace("HANDLER", handler)) as program:
+        assert_ends_well(program, "a request\n")
 
 
 @pytest.mark.slow
