@@ -54,6 +54,8 @@ _BATCH_COUNT = 8
 _BATCH_SECONDS = 0.001
 _FLUSH_MARGIN_SECONDS = 1.0
 """Process exit waits this much longer than a flush, so that the flush can log its failure."""
+_LOG_WRITE_SECONDS = 2.0
+"""Process exit waits at most this long for the log records that other threads are writing."""
 _CANNOT_WAIT = (
     "it was called where it cannot wait for an answer: in a callback or finalizer on a redpaxos thread, or during"
     " interpreter shutdown"
@@ -441,16 +443,18 @@ def _run_on_all(work: Callable[[ClientThread], Work[None]], margin_seconds: floa
 
 
 def _wait_for_log_writes() -> None:
-    """Wait until no thread is writing a log record.
+    """Wait for the log records that other threads are writing, with a timeout in case a closed handler blocks.
 
     Python aborts at exit if a daemon thread is writing to stderr. The exit handler of `logging` waits for such writes,
     but new ones can start while the last cleanup blocks. Calling it again would close the program's handlers twice.
     """
-    loggers = [logging.root, *logging.root.manager.loggerDict.values()]
-    handlers = [handler for logger in loggers if isinstance(logger, logging.Logger) for handler in logger.handlers]
-    for handler in filter(None, [logging.lastResort, *handlers]):
-        handler.acquire()
-        handler.release()
+    deadline = time.monotonic() + _LOG_WRITE_SECONDS
+    # Only this private list also has the handlers that belong to no logger, such as those of a QueueListener.
+    for reference in list(getattr(logging, "_handlerList", ())):
+        with suppress(AttributeError, TypeError):  # The handler is gone, or has no standard lock.
+            lock = reference().lock
+            if lock.acquire(timeout=max(0.0, deadline - time.monotonic())):
+                lock.release()
 
 
 class _ExitHandler:

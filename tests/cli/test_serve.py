@@ -120,7 +120,7 @@ released.acquire()
 forgotten.acquire()
 """
 LOGS_DURING_EXIT = """
-import io, logging, os, sys, threading, time
+import io, logging, logging.handlers, os, queue, sys, threading, time
 import redpaxos, redpaxos.node
 
 is_leaving, is_writing = threading.Event(), threading.Event()
@@ -135,6 +135,11 @@ class SlowTerminal(io.RawIOBase):
             time.sleep(0.5)
         return os.write(2, data)
 
+class Blocked(logging.Handler):
+    def emit(self, record):
+        is_writing.set()
+        threading.Event().wait()
+
 def leave(node, leave=redpaxos.node.Node.leave):
     leave(node)
     is_leaving.set()
@@ -142,13 +147,19 @@ def leave(node, leave=redpaxos.node.Node.leave):
 
 def log_request():
     is_leaving.wait()
-    logging.getLogger("server").warning("a request")
+    logger.warning("a request")
 
+logger = logging.getLogger("server")
 sys.stderr = io.TextIOWrapper(io.BufferedWriter(SlowTerminal()))
 HANDLER
 redpaxos.node.Node.leave = leave
 node = redpaxos.serve()
 threading.Thread(target=log_request, daemon=True).start()
+"""
+QUEUE_HANDLER = """
+listener = logging.handlers.QueueListener(queue.Queue(), logging.StreamHandler())
+listener.start()
+logger.addHandler(logging.handlers.QueueHandler(listener.queue))
 """
 OUTLIVES_MAIN = """
 import logging, threading
@@ -285,11 +296,17 @@ def test_at_exit_a_node_outlasts_the_exit_handlers_and_the_last_releases(run):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "handler", ["", "logging.getLogger('server').addHandler(logging.StreamHandler())"], ids=["default", "own handler"]
+    ("handler", "printed"),
+    [
+        pytest.param("", "a request\n", id="default"),
+        pytest.param("logger.addHandler(logging.StreamHandler())", "a request\n", id="stream"),
+        pytest.param(QUEUE_HANDLER, "a request\n", id="queue"),
+        pytest.param("logger.addHandler(Blocked())", "", id="blocked"),
+    ],
 )
-def test_a_daemon_thread_can_log_while_the_node_stops_at_exit(run, handler):
+def test_a_daemon_thread_can_log_while_the_node_stops_at_exit(run, handler, printed):
     with run(sys.executable, "-c", LOGS_DURING_EXIT.replace("HANDLER", handler)) as program:
-        assert_ends_well(program, "a request\n")
+        assert_ends_well(program, printed)
 
 
 @pytest.mark.slow
