@@ -71,6 +71,8 @@ def calls_of_life(storage: str, directory: Path) -> list[tuple[str, int]]:
     """Return the calls of a fault-free run in order, each numbered among the calls of its name."""
     said, trace = _live(storage, directory, f"trace={','.join(CALLS)}")
     assert said[-1] == {"ended": "well"}, said[-1]
+    threads = set(re.findall(r"(?m)^(\d+) +\w+\(", trace))
+    assert len(threads) == 1, f"{len(threads)} threads write, but strace numbers the calls of each thread separately"
     return numbered(trace)
 
 

@@ -43,6 +43,8 @@ _FIRST = (range(5), range(5, 12), range(3))
 _SECOND = (range(12, 16), range(16, 20), range(3, 5))
 _VALUE_BYTES = 600
 _LONGEST_SECONDS = 60.0
+# The modules of the stores that do work in the background.
+_WITH_THREADS = ("id_files", "snapshot_file", "write_behind")
 
 Say = Callable[[dict[str, Any]], None]
 
@@ -186,7 +188,7 @@ class Life:
 def run_and_report(directory: Path, storage: str, say: Say) -> None:
     """Run the node twice, reopening its stores in between, and report how it ended."""
     try:
-        with overridden((("redpaxos.actors.storage.snapshot_file", "Worker", SynchronousExecutor),)):
+        with overridden((f"redpaxos.actors.storage.{name}", "Worker", SynchronousExecutor) for name in _WITH_THREADS):
             Life(directory, storage, say).live(_FIRST)
             Life(directory, storage, say).live(_SECOND)
     except StorageError as error:
