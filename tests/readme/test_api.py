@@ -122,5 +122,5 @@ def test_the_site_builds_without_a_warning(tmp_path):
         encoding="utf-8"
     )
     overview = (tmp_path / "docs" / "reference.html").read_text(encoding="utf-8")
-    assert 'href="../source/redpaxos/kv.py.html"' in overview
-    assert (tmp_path / "source" / "redpaxos" / "kv.py.html").exists()
+    assert 'href="../source/redpaxos/admin/status.py.html"' in overview
+    assert (tmp_path / "source" / "redpaxos" / "admin" / "status.py.html").exists()
