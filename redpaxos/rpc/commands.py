@@ -291,6 +291,9 @@ class Commands:
         while True:
             while proposer is None:
                 proposer = await self._search(group, attempts.asked, may_stay=loop.now < stay_until)
+            if attempts.ended.outcomes:
+                # The call is settled, and is about to cancel this task. A new attempt could contradict a rejection.
+                await loop.sleep(math.inf)
             attempts.asked = proposer
             attempts.is_redirected = False
             number = next(connection.numbers)
