@@ -179,13 +179,20 @@ class Cycle:
         """Stop permanently. After a failed write or a broken invariant, the in-memory state cannot be trusted."""
         try:
             self.resign_on_failure()
-            # This error means that the detector found this actor's store to be stale.
-            if isinstance(error, StoreBehindError):
-                self._ban_store()
-            self._discard_wrong_snapshot(error)
+            self.record_failure(error)
+        except StorageError as disk_error:
+            line = f"{self._node} {self.kind} could not record on disk why it is stopping: {disk_error}"
+            self._wiring.host.warn("other", line)
         finally:
             self._wiring.host.failed(error)
             self._end()
+
+    def record_failure(self, error: BaseException) -> None:
+        """Store what the next start must know about this error."""
+        # This error means that the detector found this actor's store to be stale.
+        if isinstance(error, StoreBehindError):
+            self._ban_store()
+        self._discard_wrong_snapshot(error)
 
     def _end(self) -> None:
         self._node_events.class_threads.stop()

@@ -37,3 +37,13 @@ def test_a_new_acceptor_that_is_rejected_immediately_records_that_before_it_stop
     stage.actor.fail(raised.value)
     assert stage.failures == [raised.value]
     assert StoreFacts(stage.storage).has_seen_cluster
+
+
+def test_a_rejected_acceptor_whose_disk_fails_still_reports_the_rejection():
+    stage = new_acceptor_with(StoreMismatch("acceptor", "the member's", "store-of-n1"))
+    with pytest.raises(PeerStoreMismatchError) as raised:
+        stage.drain()
+    stage.storage.fails = True
+    stage.actor.fail(raised.value)
+    assert stage.failures == [raised.value]
+    assert stage.lines[-1] == "n1 acceptor could not record on disk why it is stopping: no space left on device"

@@ -104,6 +104,16 @@ def test_a_stale_store_reports_that_and_never_starts_again():
         check_peer_stores("n1", {"acceptor": stage.storage})
 
 
+def test_a_stale_store_whose_disk_fails_still_stops_its_node():
+    stage = turned()
+    with pytest.raises(StoreBehindError) as found:
+        play(stage, "n2", Marks((Marked("n1/acceptor/store-of-n1", (MARK,)),)))
+    stage.storage.fails = True
+    stage.actor.fail(found.value)
+    assert stage.failures == [found.value]
+    assert "could not record on disk" in stage.lines[-1]
+
+
 def test_a_sender_is_notified_when_its_sequence_numbers_go_back():
     meet(stage := turned(), "n2")
     for sequence in (500, 3):

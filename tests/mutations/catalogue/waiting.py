@@ -31,7 +31,7 @@ MUTANTS = (
     ),
     Mutant(
         "a refused store stops before it has written down the founded cluster",
-        "AcceptorCycle.fail",
+        "AcceptorCycle.record_failure",
         "isinstance(error, PeerStoreMismatchError)",
         "False",
         _NO_SECOND_BOOTSTRAP,
