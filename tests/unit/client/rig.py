@@ -54,10 +54,13 @@ class Rig:
 
     def receive(self, node, message, group=LOG):
         """Deliver a node's message."""
+        self.receive_together(node, [message], group)
+
+    def receive_together(self, node, messages, group=LOG):
+        """Deliver a node's messages in one frame."""
         channel = Channels("test").outgoing("client-1", node)
-        envelope = Envelope(
-            "test", node, "", "", 1, next(self._numbers), (GroupMessage(group, message),), offer=RELEASE
-        )
+        framed = tuple(GroupMessage(group, message) for message in messages)
+        envelope = Envelope("test", node, "", "", 1, next(self._numbers), framed, offer=RELEASE)
         self.run_pass(lambda: self.engine.connection.receive(channel, CODEC.encode(envelope, channel)))
 
     def names(self, node, leader, incarnation=1, members=()):

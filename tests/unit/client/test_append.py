@@ -4,9 +4,11 @@ import pytest
 
 from redpaxos.errors import ConflictError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.wire import OVERLOADED, Outcome, OutcomeKind, SubmitAppend
+from redpaxos.paxos.messages.wire import OVERLOADED, LeaderInfo, Outcome, OutcomeKind, SubmitAppend
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import Append, Entry
+from redpaxos.rpc.connection import PAUSE_SECONDS
+from redpaxos.transport.base import TransportDownError
 from tests.unit.client.rig import Rig
 
 PAIR = Append("r", (b"1", b"2"), is_batch=True, if_last_revision=5)
@@ -94,6 +96,39 @@ def test_only_a_conflict_above_the_revision_settles_an_earlier_call(last_revisio
     call.begin()
     call.answer(OutcomeKind.CONFLICT, call.first, last_revision=last_revision)
     with pytest.raises(error):
+        call.task.take()
+
+
+@pytest.mark.parametrize(
+    ("kind", "error"),
+    [
+        (OutcomeKind.CONFLICT, ConflictError),
+        (OutcomeKind.REJECTED, RejectedError),
+        (OutcomeKind.NOT_DONE, NotDoneError),
+    ],
+)
+def test_a_frame_that_ends_the_search_and_settles_the_call_causes_no_retry(kind, error):
+    call = Call()
+    call.wait_to_send()
+    call.sent()
+    call.receive_together("n1", [LeaderInfo("n1", 1, ()), Outcome("r", kind, (), "no", "", (call.first,), 4)])
+    assert call.sent() == []
+    with pytest.raises(error):
+        call.task.take()
+
+
+def test_a_retry_that_could_not_be_sent_is_dropped_when_a_conflict_settles_the_call():
+    call = Call()
+    call.wait_to_send()
+    call.sent()
+    call.failure = TransportDownError("no connection")
+    call.names("n2", "n2")
+    call.failure = None
+    # The conflict arrives just when the send is due again.
+    call.now += PAUSE_SECONDS
+    call.answer(OutcomeKind.CONFLICT, call.first, last_revision=4)
+    assert call.sent() == []
+    with pytest.raises(ConflictError):
         call.task.take()
 
 
