@@ -48,7 +48,8 @@ class RedpaxosError(Exception):
 class RejectedError(RedpaxosError):
     """The request was not executed, and retrying it unchanged will not help.
 
-    An argument is invalid, or the cluster refuses the request.
+    An argument is invalid, or the cluster refuses the request. A rejection for size says nothing about an earlier
+    request whose outcome is unknown, because that one may have reached a node with a higher `value_bytes`.
     """
 
 
