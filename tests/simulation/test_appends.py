@@ -78,3 +78,11 @@ def test_the_general_search_draws_appends_too():
 def test_a_run_that_once_failed_keeps_all_invariants(seed):
     result = run(plan=plan_with_appends(seed))
     assert result.violation is None, result.report()
+
+
+@pytest.mark.slow
+def test_a_proposer_need_not_lead_while_the_only_copy_of_some_slots_is_stopped():
+    simulation = Simulation(plan_with_appends(149497367))
+    result = simulation.run()
+    assert result.violation is None, result.report()
+    assert not simulation.nemesis.must_progress

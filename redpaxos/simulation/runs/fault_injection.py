@@ -10,6 +10,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
+from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.storage.formats import RELEASE
@@ -416,9 +417,24 @@ class Nemesis:
         """Return whether the core must make progress.
 
         The core is exempt if a disk was lost and the core is still not admitted, because the loss can prevent
-        admission.
+        admission. It is also exempt if it lacks chosen slots that only the stopped nodes have.
         """
-        return not self._has_lost_disk or self._is_core_admitted()
+        return (not self._has_lost_disk or self._is_core_admitted()) and not self._core_lacks_deleted_slots()
+
+    def _core_lacks_deleted_slots(self) -> bool:
+        """Return whether an acceptor has deleted votes for slots that no replica of the core has learned.
+
+        An acceptor without a replica deletes votes once f + 1 replicas have the slots (docs/guarantees.md). This is
+        therefore allowed only if more than f replicas are outside the core.
+        """
+        plan = self._plan
+        stopped_count = sum(node.roles != ("acceptor",) and node.name not in plan.core for node in plan.nodes)
+        if stopped_count <= (len(plan.members) - 1) // 2:
+            return False
+        core = [self._nodes[name].stores for name in plan.core if self._nodes[name].is_up]
+        learned_end = max((stores["log"].learned_end(LOG)[0] for stores in core if "log" in stores), default=0)
+        acceptors = [stores["acceptor"] for stores in core if stores.keys() == {"acceptor"}]
+        return any(store.truncated(LOG) > learned_end for store in acceptors)
 
     def begin_recovery(self) -> None:
         """End all faults, and start the nodes of `Plan.core`. Once they may vote, stop all other nodes."""
