@@ -34,6 +34,7 @@ def cells(request, cluster, loop):
         yield cells
         for cell in cells.values():
             cell.check()
+    gc.collect()  # An interrupted coroutine warns when it is collected, which must not happen in a later test.
 
 
 def draws(random, cells):
