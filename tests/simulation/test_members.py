@@ -174,9 +174,12 @@ def test_a_decision_outlives_all_disks_that_voted_for_it(plan: Plan) -> None:
     ids=lambda given: given if isinstance(given, str) else "",
 )
 def test_a_membership_bug_is_found(name: str, plan: Plan) -> None:
+    """The bugs depend on the order of messages, so not every seed shows them."""
+    plans = (upgraded(replace(plan, seed=seed)) for seed in range(20))
     with mutated(BY_NAME[name]):
-        result = run(plan=upgraded(plan))
-    assert result.violation is not None
+        failing = next((each for each in plans if run(plan=each).violation is not None), None)
+    assert failing is not None
+    assert run(plan=failing).violation is None
 
 
 def test_members_do_not_change_in_a_plan_that_loses_a_page() -> None:
