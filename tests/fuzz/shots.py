@@ -15,7 +15,16 @@ from msgspec.structs import replace
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, GroupMessage
+from redpaxos.paxos.messages.codec import (
+    FRAME_BYTES,
+    LATEST_WIRE_VERSION,
+    WIRE_VERSION,
+    AskOriginal,
+    Codec,
+    Envelope,
+    GroupMessage,
+    Repeat,
+)
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.published.channels import PROPOSE
 from redpaxos.paxos.values import Append
@@ -23,6 +32,7 @@ from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT
 from tests.fuzz.values import message
 
 HEADER = b"rp" + bytes((WIRE_VERSION, 0))
+_SHORT_HEADERS = tuple(CODEC.encode_short(content, "")[: len(HEADER)] for content in (Repeat(b"", 0), AskOriginal(b"")))
 ANYTHING, DUPLICATE = "anything but a crash", "duplicate"
 STORES = ("acceptor", "log")
 BAD_JSON = "bad JSON"
@@ -213,8 +223,11 @@ class CaseGenerator:
     def _refused_or_raw(self, way: str, channel: str, frame: bytes) -> Case:
         """Return a case for the damaged frame.
 
-        If it is still valid, the damage is undetectable, so use random bytes.
+        If it is still valid, the damage is undetectable, so use random bytes. Do the same if it now has the header of a
+        short frame, because only nodes read those, and so nodes and clients count it differently.
         """
+        if frame.startswith(_SHORT_HEADERS):
+            return self._raw()
         try:
             CODEC.decode(frame)
         except MalformedError as error:
