@@ -113,7 +113,7 @@ class ClientTarget:
             Loop(0.0), MemoryTransport(MemoryHub()), "demo", "client-1", codec=Codec("demo"), random=Random(0)
         )
         self._sequences = dict.fromkeys(STORES, 1)
-        self._generator = CaseGenerator(chance, self._sequences, takes_json=False)
+        self._generator = CaseGenerator(chance, self._sequences, takes_json=False, reads_short_frames=False)
         self._received: list[object] = []
 
     def draw(self) -> Case:

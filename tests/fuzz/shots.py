@@ -122,7 +122,10 @@ def _is_numbered(envelope: Envelope) -> bool:
 class CaseGenerator:
     """Generates cases for one actor, which knows the stores of n2 and has received its frames up to `sequences`."""
 
-    def __init__(self, chance: Random, sequences: dict[str, int], *, takes_json: bool) -> None:
+    def __init__(
+        self, chance: Random, sequences: dict[str, int], *, takes_json: bool, reads_short_frames: bool = True
+    ) -> None:
+        self._reads_short_frames = reads_short_frames
         self._chance = chance
         self._sequences = sequences
         self._case_count = 0
@@ -223,13 +226,12 @@ class CaseGenerator:
     def _refused_or_raw(self, way: str, channel: str, frame: bytes) -> Case:
         """Return a case for the damaged frame.
 
-        If it is still valid, the damage is undetectable, so use random bytes. Do the same if it now has the header of a
-        short frame, because only nodes read those, and so nodes and clients count it differently.
+        If it is still valid, the damage is undetectable, so use random bytes.
         """
-        if frame.startswith(_SHORT_HEADERS):
-            return self._raw()
+        is_short = self._reads_short_frames and frame.startswith(_SHORT_HEADERS)
+        decode = CODEC.decode_short if is_short else CODEC.decode
         try:
-            CODEC.decode(frame)
+            decode(frame, channel)
         except MalformedError as error:
             return Case(way, channel, frame, error.kind)
         return self._raw()
