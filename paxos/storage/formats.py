@@ -12,6 +12,7 @@ therefore report which release wrote it:
     5         14             19, 20                           9
     6         15             21, 22                           10
     7         16             23, 24                           11
+    8         17             25, 26                           12
 """
 
 from collections.abc import Iterable
@@ -21,7 +22,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.releases import FIRST_RELEASE, ROLLBACK_DETECTION_RELEASE, STORE_CHECK_RELEASE, TRIM_RELEASE
 from redpaxos.paxos.storage.records import Horizon, Marked, PeerStore, Promised, Purged, Record, Removed, Repaired
 
-RELEASE = 7
+RELEASE = 8
 """The release of this code."""
 
 
