@@ -27,6 +27,7 @@ Shared definitions
     hooks          the optional hooks of a role
     groups         the log, and one group for each decree
     values         commands and operations, the batch in a slot, the entries of the log
+    notes          the versions and times that executing a slot assigns
     batch          encodes many commands as the value of one slot
     tombstones     the compact form of a trimmed slot
     members        which nodes vote, and how one of them is replaced

@@ -37,10 +37,12 @@ class CycleTime:
     early.
     """
 
-    __slots__ = ("burst_until", "milliseconds")
+    __slots__ = ("burst_until", "milliseconds", "unix_milliseconds")
 
     def __init__(self) -> None:
         self.milliseconds = 0
+        # The same moment on the wall clock, which may jump. It only becomes the time of new entries.
+        self.unix_milliseconds = 0
         # Until this time, other nodes' messages may be late, because they wait behind a burst of published requests.
         self.burst_until = 0.0
 

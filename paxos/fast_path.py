@@ -17,6 +17,7 @@ from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
+from redpaxos.paxos.consensus.upgrades import time_for_next_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, Send
 from redpaxos.paxos.messages.local import Chosen, Executed, JsonCommands, Message
@@ -38,6 +39,7 @@ class LeaderFastPath:
     """The fast path for the log's role group. The actor uses it only between event loop iterations."""
 
     def __init__(self, context: NodeContext, roles: RoleGroup) -> None:
+        self._context = context
         self._node = context.node
         self._quorum = context.quorum
         self._time = context.time
@@ -102,7 +104,7 @@ class LeaderFastPath:
         # A batch carries the log's clock, the total time for which nodes have led. Replicas use it to expire sessions
         # and keys.
         actions = call.actions if isinstance(call, Call) else call.commands
-        value = encode_batch(ballot, actions, self._proposer.advance_clock())
+        value = encode_batch(ballot, actions, self._proposer.advance_clock(), time_for_next_batch(self._context))
         self._call = call
         # Nothing else is in flight, so the last field tells the acceptors that every slot below this one is chosen.
         self._accept = Accept(ballot, slot, value, slot)

@@ -65,6 +65,9 @@ STORE_CHECK_RELEASE = 7
 TOMBSTONE_RELEASE = 7
 """A store keeps digests only for trimmed entries with an id, and compacts or removes their slots (tombstones.py)."""
 
+STREAM_RELEASE = 8
+"""Entries have times, and may belong to streams. A store keeps the notes of its slots (notes.py)."""
+
 # ---- needed only for rolling upgrades --------------------------------------------------------------------------------
 
 BACKUP_RELEASE = 2

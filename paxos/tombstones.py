@@ -40,7 +40,7 @@ class Tombstone(Struct, frozen=True, array_like=True, omit_defaults=True, gc=Fal
 
 
 class CompactedSlot(Struct, frozen=True, array_like=True, gc=False):
-    """The compacted form of a slot. `ballot` and `timestamp` come from its batch."""
+    """The compacted form of a slot. `ballot`, `timestamp` and `time` come from its batch."""
 
     ballot: Ballot
     timestamp: Slot
@@ -49,6 +49,7 @@ class CompactedSlot(Struct, frozen=True, array_like=True, gc=False):
     tombstones: list[Tombstone]
     # How many entries without an id follow the last tombstone.
     skipped_count: Slot
+    time: Slot = 0
 
 
 _encode = msgspec.msgpack.Encoder().encode
@@ -63,6 +64,11 @@ def encode_compacted(slot: CompactedSlot) -> bytes:
 def is_compacted(value: bytes) -> bool:
     """Return whether this value of a slot is compacted, and so cannot be executed."""
     return value.startswith(_BYTES_MARKERS)
+
+
+def is_stub(value: bytes) -> bool:
+    """Return whether this value of a slot is compacted and has no tombstones, so that only the slot's notes matter."""
+    return is_compacted(value) and not _decoder.decode(msgspec.msgpack.decode(value)).tombstones
 
 
 def expand(content: bytes) -> Batch:
@@ -82,7 +88,7 @@ def expand(content: bytes) -> Batch:
         actions.append(Append(tombstone.id, (first, *(DROPPED,) * (tombstone.count - 2), *last), is_batch=True))
     actions += _without_ids(slot.skipped_count)
     actions.append(Trim(slot.end_revision, first_id_revision=1, chosen_checksum=slot.chosen_checksum))
-    return Batch(slot.ballot, tuple(actions), slot.timestamp)
+    return Batch(slot.ballot, tuple(actions), slot.timestamp, slot.time)
 
 
 def revisions_in(value: bytes) -> list[tuple[str, int]]:

@@ -89,6 +89,7 @@ class ProposerFastPath(FastPath):
 
     def _propose(self, source: str, call: Request) -> None:
         """Send the proposal, then let the local acceptor vote, so that all acceptors sync in parallel."""
+        self._time.unix_milliseconds = self._wiring.wall_clock()
         effects = self.leader.propose(call)
         self._timers.change(LOG, effects.timers)
         own_proposal = self._outbox.propose_now(effects.send)

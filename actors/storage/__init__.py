@@ -15,7 +15,8 @@ Components
     id_table        the most recent ids, in memory
     id_files        older ids, in files that a background thread merges and expires
     id_file         one id file, with a checksum in every bucket
-    id_loading      fills the index when a store is opened
+    stream_index    maps each stream to its last version, and each version to its revision
+    id_loading      fills both indexes when a store is opened
     slot_cache      caches decoded slots for replies to duplicate proposals
     journal         a preallocated file that keeps synced writes small
     write_behind    moves records from the journal to the database, on its own thread

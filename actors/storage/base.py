@@ -127,7 +127,11 @@ def first_page(records: Iterable[R], limit_bytes: int) -> list[R]:
 
     At most one record beyond the page is read.
     """
-    return list(next(in_pages(records, lambda record: len(record.value) + RECORD_BYTES, limit_bytes), ()))
+    return list(next(in_pages(records, _size_in_page, limit_bytes), ()))
+
+
+def _size_in_page(record: Voted | Learned) -> int:
+    return len(record.value) + (len(record.notes) if type(record) is Learned else 0) + RECORD_BYTES
 
 
 def until_damaged(records: Iterable[Learned]) -> Iterator[Learned]:

@@ -16,7 +16,7 @@ from redpaxos.actors.storage import schema
 from redpaxos.actors.storage.base import RECORD_BYTES, StoreDamagedError
 from redpaxos.actors.storage.error_messages import damaged
 from redpaxos.actors.storage.schema import KEYS, Row
-from redpaxos.actors.storage.totals import SLOT_MODULUS, SLOT_SUM, TRUNCATED, Totals, parse, term
+from redpaxos.actors.storage.totals import RUN_SLOT_SUM, SLOT_MODULUS, SLOT_SUM, TRUNCATED, Totals, parse, term
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.damage import CheckStep, Damage
@@ -111,6 +111,14 @@ class Checks:
         """Return the part of SLOT_SUM that comes from rows that no longer exist."""
         statement = f"SELECT coalesce(sum(slot % {SLOT_MODULUS} + 1), 0) FROM slot_ids WHERE group_name = ?"
         return parse(self._totals.text())[SLOT_SUM] - int(self._connection.execute(statement, (LOG,)).fetchone()[0])
+
+    def run_slot_sum_before(self, slot: int) -> int:
+        """Return RUN_SLOT_SUM without the rows that the table `slot_runs` has from this slot on."""
+        statement = (
+            f"SELECT coalesce(sum(slot % {SLOT_MODULUS} + 1), 0) FROM slot_runs WHERE group_name = ? AND slot >= ?"
+        )
+        later_sum = int(self._connection.execute(statement, (LOG, slot)).fetchone()[0])
+        return parse(self._totals.text())[RUN_SLOT_SUM] - later_sum
 
     def require_slot_sum(self, found: int) -> None:
         """Raise StoreDamagedError unless `found` equals SLOT_SUM."""

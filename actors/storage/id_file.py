@@ -106,17 +106,27 @@ class IdFile:
 
     @classmethod
     def write(
-        cls, path: Path, coverage: Coverage, sources: Sequence["IdFile | IdTable"], cancelled: threading.Event
+        cls,
+        path: Path,
+        coverage: Coverage,
+        sources: Sequence["IdFile | IdTable"],
+        cancelled: threading.Event,
+        *,
+        replaces: bool = False,
     ) -> Self:
         """Merge the sources, given oldest first, into a new file. Omit ids below the coverage.
 
-        The file gets its final name only when it is complete and on disk.
+        With `replaces`, only the latest item of each digest is kept. The file gets its final name only when it is
+        complete and on disk.
         """
         bits = _bits_for(sum(source.count for source in sources))
         columns = [_buckets_of(source, bits, coverage.first_revision) for source in sources]
         draft = path.with_name(path.name + "-new")
+        buckets = map(b"".join, zip(*columns, strict=True))
+        if replaces and len(sources) > 1:
+            buckets = map(_without_replaced, buckets)
         try:
-            _write_buckets(private(draft), coverage, bits, map(b"".join, zip(*columns, strict=True)), cancelled)
+            _write_buckets(private(draft), coverage, bits, buckets, cancelled)
             move_durably(draft, path)
         finally:
             draft.unlink(missing_ok=True)
@@ -238,6 +248,11 @@ def _distribute(buckets: Iterable[bytes], common_bits: int, bits: int) -> list[b
 
 def _without_expired(bucket: bytes, first_revision: int) -> bytes:
     return b"".join([ITEM.pack(*item) for item in ITEM.iter_unpack(bucket) if item[1] >= first_revision])
+
+
+def _without_replaced(bucket: bytes) -> bytes:
+    latest = dict(ITEM.iter_unpack(bucket))
+    return bucket if len(latest) * ITEM.size == len(bucket) else b"".join(map(ITEM.pack, latest, latest.values()))
 
 
 def _with_checksum(content: bytes, seed: int = 0) -> bytes:

@@ -7,6 +7,8 @@ expired, and rewritten when half of its range has expired.
 The files are derived from the database, and there is no manifest to keep consistent. When the store is opened, it uses
 the files that match the database and leave no gap, and deletes the rest. A crash at any point therefore only makes the
 next open slower.
+
+The two maps of the stream index use such files too (stream_index.py).
 """
 
 import contextlib
@@ -30,10 +32,12 @@ class IdFiles:
     when the owner calls advance().
     """
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, kind: str = "ids", *, replaces: bool = False) -> None:
+        """`kind` is part of the files' names. With `replaces`, a merge keeps only the latest item of each digest."""
+        self._replaces = replaces
         # An application may change its working directory.
         self._directory = path.absolute().parent
-        self._prefix = f"{path.name}-ids-"
+        self._prefix = f"{path.name}-{kind}-"
         # The oldest first.
         self._files: list[IdFile] = []
         self.sources: Sequence[IdFile | IdTable] = ()
@@ -153,7 +157,8 @@ class IdFiles:
         self, older: list[IdFile], sources: Sequence[IdFile | IdTable], newer: list[IdFile], coverage: Coverage
     ) -> list[IdFile]:
         """Return the list of files with the sources merged into one. Runs on the background thread."""
-        return [*older, IdFile.write(self._path_of(coverage), coverage, sources, self._cancelled), *newer]
+        merged = IdFile.write(self._path_of(coverage), coverage, sources, self._cancelled, replaces=self._replaces)
+        return [*older, merged, *newer]
 
 
 def _is_half_expired(coverage: Coverage, first_id_revision: int) -> bool:

@@ -1,6 +1,7 @@
-"""Fill the id index when a store is opened, from its files and from the database rows that they do not cover.
+"""Fill the indexes of ids and streams when a store is opened, from their files and the rows that those do not cover.
 
-A missing row would let a command execute twice, so the rows are checked against the sums of totals.py.
+A missing row would let a command execute twice or reuse a version, so the rows are checked against the sums of
+totals.py.
 """
 
 from collections.abc import Iterator
@@ -17,7 +18,8 @@ from redpaxos.actors.storage.error_messages import damaged
 from redpaxos.actors.storage.id_index import Pairs
 from redpaxos.actors.storage.schema import Row
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE, TRIM_RELEASE
+from redpaxos.paxos.notes import decode_notes
+from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE, STREAM_RELEASE, TRIM_RELEASE
 from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.tombstones import is_compacted, revisions_in
@@ -33,6 +35,7 @@ def load_ids(database: Database) -> None:
     index = database.ids
     if database.release >= TRIM_RELEASE:
         index.apply([Horizon(*row[:-1]) for row in database.read("horizon", "SELECT * FROM horizon")])
+    _load_streams(database)
     uses_files = database.release >= ID_FILES_RELEASE
     # If a store in an older format has id files, a stale copy has overwritten a newer store. The files are deleted.
     last_slot = index.open_files(partial(_ids_of_slot, database) if uses_files else lambda _: ())
@@ -54,6 +57,26 @@ def load_ids(database: Database) -> None:
         if uses_files:
             index.maintain()
     database.checks.require_slot_sum(index.slot_sum)
+
+
+def _load_streams(database: Database) -> None:
+    """Fill the stream index and the log's last time. The horizon must already be loaded."""
+    streams = database.ids.streams
+    if database.release < STREAM_RELEASE:
+        # Any files are left from a newer store that a stale copy has overwritten. They are ahead, and so deleted.
+        streams.open_files(1, purged_slot=0, end_slot=0)
+        return
+    for row in database.read("last_time", schema.READ_LAST_TIME, LOG):
+        database.ids.last_time = row[1]
+    horizon = database.ids.horizon(LOG)
+    first_slot, expected_sum = streams.open_files(horizon.first_revision, horizon.purged_slot, database.log_end())
+    streams.slot_sum = database.checks.run_slot_sum_before(first_slot)
+    if streams.slot_sum != expected_sum:
+        # Rows that the files do not cover are missing. Only the sum of the whole table shows whether they were purged.
+        database.checks.require_whole("slot_runs")
+    for _, slot, notes, _ in database.read("slot_runs", schema.READ_SLOT_RUNS, LOG, first_slot):
+        streams.add(slot, decode_notes(notes).runs)
+        streams.maintain(horizon.first_revision)
 
 
 def _executed_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
@@ -93,9 +116,10 @@ def _ids_in(database: Database, row: Row) -> Pairs | None:
         learned = next(database.read("learned", schema.READ_LEARNED_AT, group, slot), None)
     except DamagedValueError:
         return None
-    if learned is None or not is_compacted(learned[6]):  # Column 6 is the value.
+    value = b"" if learned is None else schema.split_notes(learned[6])[0]  # Column 6 is the value.
+    if not is_compacted(value):
         raise _without_ids(database, slot)
-    return revisions_in(learned[6])
+    return revisions_in(value)
 
 
 def _require_expired(database: Database, slot: int) -> None:

@@ -28,6 +28,10 @@ An id file stores this sum as of its last slot. When the store is opened, it can
 later rows without reading the earlier ones.
 """
 
+RUN_SLOT_SUM = "run_slots"
+"""The same for the table `slot_runs` and the files of the stream index."""
+_SLOT_SUMS = {"slot_ids": SLOT_SUM, "slot_runs": RUN_SLOT_SUM}
+
 # The sum also covers these columns, so that the store knows the slot of a damaged row, and where the log ends. Damage
 # to these columns or to the checksum is indistinguishable from a lost write.
 _SUMMED_COLUMNS = {"voted": ("slot",), "learned": ("slot", "first_revision", "command_count")}
@@ -84,12 +88,12 @@ class Totals:
             removed = _change(table, "-", "OLD.")
             for event, body in (("INSERT", added), ("DELETE", removed), ("UPDATE", removed + added)):
                 execute(f"CREATE TEMP TRIGGER {table}_{event} AFTER {event} ON main.{table} BEGIN {body} END")
-            if table == "slot_ids":
-                execute("INSERT INTO totals (name, total) VALUES (?, ?)", (SLOT_SUM, sums.get(SLOT_SUM, 0)))
+            if name := _SLOT_SUMS.get(table):
+                execute("INSERT INTO totals (name, total) VALUES (?, ?)", (name, sums.get(name, 0)))
                 execute(
-                    f"CREATE TEMP TRIGGER {SLOT_SUM} AFTER INSERT ON main.slot_ids WHEN NEW.group_name = '{LOG}'"
+                    f"CREATE TEMP TRIGGER {name} AFTER INSERT ON main.{table} WHEN NEW.group_name = '{LOG}'"
                     f" BEGIN UPDATE totals SET total = total + NEW.slot % {SLOT_MODULUS} + 1"
-                    f" WHERE name = '{SLOT_SUM}'; END"
+                    f" WHERE name = '{name}'; END"
                 )
 
     def text(self) -> str:

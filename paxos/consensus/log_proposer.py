@@ -14,7 +14,7 @@ from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, proposing
 from redpaxos.paxos.consensus.stale_stores import other_value_error
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
-from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, upgrade_for_next_batch
+from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, time_for_next_batch, upgrade_for_next_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
 from redpaxos.paxos.messages.local import (
@@ -170,7 +170,7 @@ class LogProposer(Proposer):
         An `Upgrade` comes first if the log has not reached the cluster version (upgrades.py).
         """
         actions = upgrade_for_next_batch(self._context) + self.queue.next_batch()
-        return encode_batch(ballot, actions, self.advance_clock())
+        return encode_batch(ballot, actions, self.advance_clock(), time_for_next_batch(self._context))
 
     def _send_proposals(self, phase: Leading, proposed: list[Proposed]) -> Effects:
         """Send the proposals to all acceptors. If only one is in flight, the thrifty quorum selects its acceptors."""

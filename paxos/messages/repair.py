@@ -22,6 +22,7 @@ class LearnedRow(Struct, frozen=True, array_like=True, gc=False):
     value: bytes
     first_revision: Revision
     command_count: Slot
+    notes: bytes = b""
 
 
 class LearnedCopy(Struct, frozen=True, array_like=True, tag=126, gc=False):

@@ -17,7 +17,7 @@ from redpaxos.paxos.ballot import Ballot, Digest, NodeName, Priority, Revision, 
 from redpaxos.paxos.messages.backups import BackupMessage, ExecuteVotes, LoadLog, ReadBackup, ReadDecrees, ReadVotes
 from redpaxos.paxos.messages.decrees import DecreesMessage, ForgetDecrees, ListDecrees
 from redpaxos.paxos.messages.leadership import LeadershipMessage
-from redpaxos.paxos.messages.log import LogStart, Numbering, ReadSlots, SlotsPage, TrimLog
+from redpaxos.paxos.messages.log import LogStart, Numbering, ReadSelection, ReadSlots, SelectedPage, SlotsPage, TrimLog
 from redpaxos.paxos.messages.membership import StoreMessage
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.repair import RepairMessage
@@ -286,6 +286,9 @@ class Outcome(Struct, frozen=True, array_like=True, tag=18, gc=False):
     attempts: tuple[Slot, ...]
     # For a CONFLICT, the revision of the log's last entry when the append was executed.
     last_revision: Revision = 0
+    # For a CONFLICT of `if_version`, the first stream whose condition failed, and its last version. Since release 8.
+    stream: str = ""
+    last_version: Slot = 0
 
 
 class ReadLog(Struct, frozen=True, array_like=True, tag=19, gc=False):
@@ -403,7 +406,7 @@ _Phases = Prepare | Promise | Accept | Accepted | Decided | Nack
 _Election = Heartbeat | Echo | Probe | ProbeReply
 _CatchUp = AskChosen | ChosenPage | AskVotes | VotesPage
 _Proposals = FindLeader | LeaderInfo | Submit | SubmitAppend | Query | Outcome
-_Log = ReadLog | LogPage | ReadSlots | SlotsPage | TrimLog | LogStart
+_Log = ReadLog | LogPage | ReadSlots | SlotsPage | ReadSelection | SelectedPage | TrimLog | LogStart
 _Sessions = Call | Results | CallDeclined
 _Reads = Read | Answer | ConfirmLeader | LeaderConfirmed | ReadIndex | ReadIndexReply
 _Requests = _Proposals | _Log | DecreesMessage | BackupMessage | _Sessions | _Reads
@@ -431,6 +434,7 @@ CLIENT_MESSAGES = frozenset(
         Query,
         ReadLog,
         ReadSlots,
+        ReadSelection,
         Call,
         Read,
         TransferLeadership,

@@ -7,16 +7,18 @@ Responses: one JSON object for each chosen command, and one for each rejected pr
 text that was proposed. With `"reply"`, the response is also published to a channel of that name.
 
 A proposal for the log may have `"values": […]` instead of a value, and the conditions `"if_last_revision"` and
-`"after"`. Any of these makes it an `Append`.
+`"after"`. It may name a `"stream"` with the condition `"if_version"`, or several streams in `"appends"`. Any of these
+makes it an `Append`.
 """
 
 import json
 import re
 import reprlib
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from difflib import get_close_matches
 from itertools import accumulate, chain
-from typing import Annotated, NoReturn, assert_never
+from operator import attrgetter
+from typing import Annotated, NoReturn, assert_never, cast
 
 import msgspec
 from msgspec import UNSET, Meta, Raw, Struct, UnsetType
@@ -27,10 +29,12 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group, decree_name
 from redpaxos.paxos.hooks import ObservingEntries
 from redpaxos.paxos.messages.local import Elected, Executed, JsonCommands, JsonRead, Refusal, RefusalCause
+from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.messages.wire import NO_PREDECESSOR, OVERLOADED
 from redpaxos.paxos.published.address import REPLY_NAME, Address, address_of
-from redpaxos.paxos.releases import APPEND_RELEASE, DEPTH_RELEASE, REPLY_RELEASE
-from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command, Entry, LogCommand
+from redpaxos.paxos.published.streams import END_VERSION, STREAM_CHARACTERS, check_parts, check_stream
+from redpaxos.paxos.releases import APPEND_RELEASE, DEPTH_RELEASE, REPLY_RELEASE, STREAM_RELEASE
+from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command, Entry, LogCommand, Part
 
 PROPOSE = "propose"
 CHOSEN = "chosen"
@@ -44,7 +48,20 @@ _MACHINE_CHARACTERS = 64
 _QUOTED_CHARACTERS = 200
 _FOUND_CHARACTERS = 12
 _DEPTH = 100
-_KINDS = {"values": "an array", "read": "an integer", "if_last_revision": "an integer", "limit": "an integer"}
+_KINDS = {
+    "values": "an array",
+    "read": "an integer",
+    "if_last_revision": "an integer",
+    "limit": "an integer",
+    "if_version": "an integer",
+    "appends": 'an array of objects, each with "stream", "values" and optionally "if_version"',
+    "backwards": "true or false",
+    "since": "an integer of Unix milliseconds",
+}
+_STREAM_FIELDS = ("stream", "if_version", "appends", "backwards", "prefix", "since")
+_READ_FIELDS = ("limit", "backwards", "prefix", "since")
+_APPEND_FIELDS = ("values", "if_last_revision", "after", "if_version", "appends")
+_optional_fields = attrgetter("read", "stream", *_READ_FIELDS, *_APPEND_FIELDS)
 # An allowance for the rest of a proposal: an id or name with every character escaped, and whitespace.
 _OVERHEAD_BYTES = 8192
 # Longer input is not passed to the standard library's parser, whose objects take up to 50 times as much memory.
@@ -73,6 +90,12 @@ class AppendProposal(Struct, gc=False):
     reply: str = ""
 
 
+class _PartText(Struct, forbid_unknown_fields=True, gc=False):
+    stream: str
+    values: list[Raw]
+    if_version: int | None = None
+
+
 class _RequestText(Struct, forbid_unknown_fields=True, gc=False):
     value: Raw | UnsetType = UNSET
     id: str | UnsetType | None = UNSET
@@ -83,12 +106,27 @@ class _RequestText(Struct, forbid_unknown_fields=True, gc=False):
     if_last_revision: int | UnsetType | None = UNSET
     after: str | UnsetType | None = UNSET
     limit: int | UnsetType | None = UNSET
+    stream: str | UnsetType | None = UNSET
+    if_version: int | UnsetType | None = UNSET
+    appends: list[_PartText] | UnsetType | None = UNSET
+    backwards: bool | UnsetType | None = UNSET
+    prefix: str | UnsetType | None = UNSET
+    since: int | UnsetType | None = UNSET
+
+    def has(self, field: str) -> bool:
+        """Return whether the request has this field, and the field is not null."""
+        return getattr(self, field) not in (UNSET, None)
 
 
 class _PlainText(Struct, forbid_unknown_fields=True, gc=False):
     value: Raw
     id: Annotated[str, Meta(min_length=1, max_length=_ID_CHARACTERS)]
     reply: Annotated[str, Meta(min_length=1)] = ""
+
+
+class _PlainStreamText(_PlainText, forbid_unknown_fields=True, gc=False):
+    stream: Annotated[str, Meta(min_length=1, max_length=STREAM_CHARACTERS)] = ""
+    if_version: Annotated[int, Meta(ge=0, lt=END_VERSION)] | None = None
 
 
 class _ChosenText(Struct, omit_defaults=True, gc=False):
@@ -100,6 +138,10 @@ class _ChosenText(Struct, omit_defaults=True, gc=False):
     ballot: Ballot
     decree: str = ""
     count: int = 0
+    time: int = 0
+    stream: str = ""
+    version: int = 0
+    last_versions: dict[str, int] | None = None
     repeated: bool = False
 
 
@@ -112,9 +154,13 @@ class _RejectedText(Struct, omit_defaults=True):
     read: int | None = None
     last_revision: int | None = None
     after: str = ""
+    stream: str = ""
+    last_version: int | None = None
 
 
+_NO_OPTIONAL_FIELDS = _optional_fields(_RequestText())
 _decode_plain = msgspec.json.Decoder(_PlainText).decode
+_decode_plain_stream = msgspec.json.Decoder(_PlainStreamText).decode
 _decoder = msgspec.json.Decoder(_RequestText)
 _encoder = msgspec.json.Encoder()
 
@@ -135,7 +181,7 @@ def check_size(payload: bytes, value_bytes: int) -> None:
         )
 
 
-def parse_proposal(payload: bytes, release: int = APPEND_RELEASE) -> tuple[str, LogCommand | None]:
+def parse_proposal(payload: bytes, release: int = STREAM_RELEASE) -> tuple[str, LogCommand | None]:
     """Return only the group and command of a request. A query or a read has no command."""
     request = parse_request(payload, release)
     if isinstance(request, JsonRead):
@@ -144,7 +190,7 @@ def parse_proposal(payload: bytes, release: int = APPEND_RELEASE) -> tuple[str, 
 
 
 def parse_plain(payloads: Sequence[bytes], value_bytes: int, release: int) -> JsonCommands | None:
-    """Parse proposals that each have one value and an id, several times as fast as parse_request() does.
+    """Parse proposals that each have one value, an id and at most a stream, several times as fast as parse_request().
 
     Return None if any payload is another kind of request, or may be invalid. The caller must then pass each payload to
     parse_request().
@@ -154,7 +200,7 @@ def parse_plain(payloads: Sequence[bytes], value_bytes: int, release: int) -> Js
     try:
         # The decoder leaves values raw, so this checks that they are UTF-8.
         b"\n".join(payloads).decode()
-        texts = list(map(_decode_plain, payloads))
+        texts = _decode_all(payloads, release)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
         return None
     replies = tuple([text.reply for text in texts])
@@ -163,7 +209,27 @@ def parse_plain(payloads: Sequence[bytes], value_bytes: int, release: int) -> Js
     values = [bytes(text.value) for text in texts]
     if any(_may_be_deep(values)):
         return None
-    return JsonCommands(tuple(map(Command, [text.id for text in texts], values)), replies)
+    if type(texts[0]) is _PlainText:
+        return JsonCommands(tuple(map(Command, [text.id for text in texts], values)), replies)
+    commands: list[LogCommand] = []
+    for text, value in zip(cast("list[_PlainStreamText]", texts), values, strict=True):
+        if text.stream:
+            commands.append(Append(text.id, (value,), parts=(Part(text.stream, 1, text.if_version),)))
+        elif text.if_version is None:
+            commands.append(Command(text.id, value))
+        else:
+            return None
+    return JsonCommands(tuple(commands), replies)
+
+
+def _decode_all(payloads: Sequence[bytes], release: int) -> Sequence[_PlainText]:
+    """Decode plain proposals. They all have the fields of a stream if any of them has."""
+    try:
+        return list(map(_decode_plain, payloads))
+    except msgspec.ValidationError:
+        if release < STREAM_RELEASE:
+            raise
+        return list(map(_decode_plain_stream, payloads))
 
 
 def _may_be_deep(values: list[bytes]) -> list[bytes]:
@@ -171,7 +237,7 @@ def _may_be_deep(values: list[bytes]) -> list[bytes]:
     return [value for value in values if len(value) > 2 * _DEPTH and value.count(b"[") + value.count(b"{") > _DEPTH]
 
 
-def parse_request(payload: bytes, release: int = APPEND_RELEASE) -> Proposal | AppendProposal | JsonRead:
+def parse_request(payload: bytes, release: int = STREAM_RELEASE) -> Proposal | AppendProposal | JsonRead:
     """Parse a request. Raise MalformedError, with the reason, if it is invalid.
 
     The request is validated by the rules of `release`, the cluster's release. All nodes must apply the same rules, or
@@ -185,7 +251,7 @@ def parse_request(payload: bytes, release: int = APPEND_RELEASE) -> Proposal | A
         text = _decoder.decode(payload)
     except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError) as error:
         raise MalformedError("not a proposal", why_not_json(payload) or _why_not_proposal(payload)) from error
-    if release < APPEND_RELEASE:
+    if release < STREAM_RELEASE:
         _refuse_new_fields(text, release)
     # UNSET is false, like None.
     request_id = text.id or ""
@@ -194,12 +260,14 @@ def parse_request(payload: bytes, release: int = APPEND_RELEASE) -> Proposal | A
     if len(request_id) > _ID_CHARACTERS:
         check_id(request_id)
     reply = "" if text.reply is UNSET or text.reply is None else _check_reply(text.reply)
-    if isinstance(text.limit, int) and not isinstance(text.read, int):
-        raise MalformedError("not a proposal", '"limit" goes only with "read"')
-    if isinstance(text.values, list) or isinstance(text.if_last_revision, int) or isinstance(text.after, str):
-        return AppendProposal(_check_append(text, request_id), reply)
-    if text.read is not UNSET and text.read is not None:
-        return _check_read(text, JsonRead(text.read, reply, request_id, text.limit or 0))
+    # Most requests have none of the fields that the rest of this block checks.
+    if _optional_fields(text) != _NO_OPTIONAL_FIELDS:
+        if not text.has("read") and (field := next(filter(text.has, _READ_FIELDS), None)):
+            raise MalformedError("not a proposal", f'"{field}" goes only with "read"')
+        if any(map(text.has, _APPEND_FIELDS)) or (text.has("stream") and not text.has("read")):
+            return AppendProposal(_check_append(text, request_id), reply)
+        if isinstance(text.read, int):
+            return JsonRead(_check_read(text, text.read, reply), reply, request_id)
     group = LOG if text.decree is UNSET or text.decree is None else check_decree(text.decree)
     if text.value is UNSET:
         if group == LOG:
@@ -223,7 +291,11 @@ class _TooEarlyError(MalformedError):
 def _refuse_new_fields(text: _RequestText, release: int) -> None:
     """Reject fields that the cluster's release does not know, even if they are null, as nodes of that release do."""
     has_reply_fields = text.reply is not UNSET or text.read is not UNSET or text.id is None or text.decree is None
-    if text.values is not UNSET or text.if_last_revision is not UNSET or text.after is not UNSET:
+    if field := next((field for field in _STREAM_FIELDS if getattr(text, field) is not UNSET), None):
+        need = f'"{field}" needs release {STREAM_RELEASE}'
+    elif release >= APPEND_RELEASE:
+        return
+    elif text.values is not UNSET or text.if_last_revision is not UNSET or text.after is not UNSET:
         need = f'"values", "if_last_revision" and "after" need release {APPEND_RELEASE}'
     elif text.limit is not UNSET:
         need = f'"limit" needs release {APPEND_RELEASE}'
@@ -239,6 +311,10 @@ def _refuse_new_fields(text: _RequestText, release: int) -> None:
 
 def _check_append(text: _RequestText, request_id: str) -> Append:
     if isinstance(text.decree, str) or isinstance(text.read, int):
+        if field := next(filter(text.has, ("if_version", "appends")), None):
+            raise MalformedError("not a proposal", f'"{field}" goes with neither "decree" nor "read"')
+        if text.has("stream") and text.has("decree"):
+            raise MalformedError("not a proposal", 'a "decree" has no "stream"')
         raise MalformedError(
             "not a proposal", '"values", "if_last_revision" and "after" go with neither "decree" nor "read"'
         )
@@ -250,10 +326,35 @@ def _check_append(text: _RequestText, request_id: str) -> Append:
         raise MalformedError("after", f"expected an id of 1 to {_ID_CHARACTERS} characters")
     if after and after == request_id:
         raise MalformedError("after", "a proposal cannot follow its own id")
-    values = _values_of(text)
+    values, parts = _values_and_parts(text)
+    append = Append(request_id, tuple(values), text.has("values") or text.has("appends"), revision, after, parts)
+    check_parts(append)
     for value in _may_be_deep(values):
         check_json(value)
-    return Append(request_id, tuple(values), isinstance(text.values, list), revision, after)
+    return append
+
+
+def _values_and_parts(text: _RequestText) -> tuple[list[bytes], tuple[Part, ...]]:
+    if not isinstance(text.appends, list):
+        values = _values_of(text)
+        if_version = text.if_version if isinstance(text.if_version, int) else None
+        if isinstance(text.stream, str):
+            return values, (Part(text.stream, len(values), if_version),)
+        if if_version is not None:
+            raise MalformedError("if_version", 'it needs a "stream"')
+        return values, ()
+    if _has_value(text) or any(map(text.has, ("values", "stream", "if_version"))):
+        raise MalformedError("appends", 'it takes the place of "value", "values", "stream" and "if_version"')
+    count = sum(len(part.values) for part in text.appends)
+    if not 0 < count <= MAX_VALUE_COUNT:
+        raise MalformedError("appends", f"expected 1 to {MAX_VALUE_COUNT} values in all, found {count}")
+    values = [bytes(value) for part in text.appends for value in part.values]
+    return values, tuple([Part(part.stream, len(part.values), part.if_version) for part in text.appends])
+
+
+def _has_value(text: _RequestText) -> bool:
+    """Return whether the request has a value other than null, which also stands for an absent field."""
+    return text.value is not UNSET and bytes(text.value) != b"null"
 
 
 def _values_of(text: _RequestText) -> list[bytes]:
@@ -261,7 +362,7 @@ def _values_of(text: _RequestText) -> list[bytes]:
         if text.value is UNSET:
             raise MalformedError("not a proposal", 'it needs a "value" or "values"')
         return [bytes(text.value)]
-    if text.value is not UNSET and bytes(text.value) != b"null":
+    if _has_value(text):
         raise MalformedError("not a proposal", 'it takes "value" or "values", not both')
     if not 0 < len(text.values) <= MAX_VALUE_COUNT:
         raise MalformedError("values", f"expected 1 to {MAX_VALUE_COUNT} values, found {len(text.values)}")
@@ -274,17 +375,27 @@ def _check_reply(name: str) -> str:
     return name
 
 
-def _check_read(text: _RequestText, read: JsonRead) -> JsonRead:
-    has_value = text.value is not UNSET and bytes(text.value) != b"null"
-    if has_value or isinstance(text.decree, str):
+def _check_read(text: _RequestText, position: int, reply: str) -> Selection:
+    if _has_value(text) or isinstance(text.decree, str):
         raise MalformedError("read", 'it takes neither "value" nor "decree"')
-    if not read.reply:
+    if not reply:
         raise MalformedError("read", 'it needs a "reply", the name of the channel for the page')
-    if not 0 <= read.first_revision < _END_REVISION:
-        raise MalformedError("read", "expected a revision below 2**62, or 0 for the oldest entry")
+    if not 0 <= position < _END_REVISION:
+        unit = "version" if text.stream else "revision"
+        raise MalformedError("read", f"expected a {unit} below 2**62, or 0 for the oldest entry")
     if isinstance(text.limit, int) and not 0 < text.limit <= _PAGE_LIMIT:
         raise MalformedError("read", f'expected a "limit" of 1 to {_PAGE_LIMIT} entries')
-    return read
+    if isinstance(text.stream, str):
+        if field := next(filter(text.has, ("prefix", "since")), None):
+            raise MalformedError("read", f'"{field}" goes with a read of the whole log, not with a "stream"')
+        return Selection(position, text.limit or 0, check_stream(text.stream), bool(text.backwards))
+    if text.backwards:
+        raise MalformedError("read", '"backwards" needs a "stream"')
+    since = text.since or 0
+    if not 0 <= since < END_VERSION:
+        raise MalformedError("since", "expected Unix milliseconds, which are at least 0 and below 2**62")
+    prefix = check_stream(text.prefix, "prefix") if isinstance(text.prefix, str) else ""
+    return Selection(position, text.limit or 0, prefix=prefix, since=since)
 
 
 def check_decree(name: str) -> str:
@@ -431,15 +542,28 @@ def chosen(group: str, entry: Entry) -> Announcement:
     return Announcement(CHOSEN, chosen_text(group, entry))
 
 
-def chosen_together(json_channel: str, group: str, entries: Sequence[Entry]) -> Announcement:
-    """Return one announcement that has a message for each entry."""
-    first, *more = chosen_texts(group, entries)
+def chosen_together(
+    json_channel: str,
+    group: str,
+    entries: Sequence[Entry],
+    last_versions: Mapping[int, dict[str, int] | None] | None = None,
+) -> Announcement:
+    """Return one announcement that has a message for each entry. `last_versions` has that field by revision."""
+    if last_versions:
+        first, *more = [chosen_text(group, each, last_versions=last_versions.get(each.revision)) for each in entries]
+    else:
+        first, *more = chosen_texts(group, entries)
     return Announcement(json_channel, first, tuple(more))
 
 
-def repetition(group: str, entry: Entry) -> Announcement:
-    """Return the announcement for a command that was proposed again or queried."""
-    return Announcement(CHOSEN, chosen_text(group, entry, repeated=True))
+def repetition(group: str, first: Entry, *more: Entry) -> Announcement:
+    """Return the announcement for a command that was proposed again or queried, given all its entries."""
+    return Announcement(CHOSEN, chosen_text(group, first, repeated=True, last_versions=last_versions_of(first, *more)))
+
+
+def last_versions_of(first: Entry, *more: Entry) -> dict[str, int] | None:
+    """Return the version that each stream had after the batch with these entries; None unless it is such a batch."""
+    return {entry.stream: entry.version for entry in (first, *more)} if first.count and first.stream else None
 
 
 def rejection(group: str, command: LogCommand, reason: str) -> Announcement:
@@ -454,6 +578,10 @@ def refusal_of(group: str, refusal: Refusal) -> Announcement:
     """
     append = refusal.append
     match refusal.cause:
+        case RefusalCause.CONFLICT if refusal.part is not None:
+            stream = refusal.part.stream
+            reason = conflict_reason(refusal)
+            text = _RejectedText(reason, group, append.id, stream=stream, last_version=refusal.last_version)
         case RefusalCause.CONFLICT:
             text = _RejectedText(conflict_reason(refusal), group, append.id, last_revision=refusal.last_revision)
         case RefusalCause.MISSING_PREDECESSOR:
@@ -468,7 +596,9 @@ def refusal_of(group: str, refusal: Refusal) -> Announcement:
 
 
 def conflict_reason(refusal: Refusal) -> str:
-    """Return the reason for a failed `if_last_revision`."""
+    """Return the reason for a failed `if_last_revision` or `if_version`."""
+    if (part := refusal.part) is not None:
+        return f"conflict: the last version of {part.stream!r} is {refusal.last_version}, not {part.if_version}"
     return f"conflict: the last revision is {refusal.last_revision}, not {refusal.append.if_last_revision}"
 
 
@@ -506,7 +636,9 @@ def malformed(payload: bytes, reason: str) -> tuple[Announcement, ...]:
     return with_replies(Announcement(REJECTED, _encoder.encode(text)), (address.reply,))
 
 
-def chosen_text(group: str, entry: Entry, *, repeated: bool = False) -> bytes:
+def chosen_text(
+    group: str, entry: Entry, *, repeated: bool = False, last_versions: dict[str, int] | None = None
+) -> bytes:
     """Return the JSON text of an entry, which is the same on every node."""
     text = _ChosenText(
         group,
@@ -517,6 +649,10 @@ def chosen_text(group: str, entry: Entry, *, repeated: bool = False) -> bytes:
         entry.ballot,
         decree_name(group),
         entry.count,
+        entry.time,
+        entry.stream,
+        entry.version,
+        last_versions,
         repeated,
     )
     return _encoder.encode(text)
@@ -526,7 +662,19 @@ def chosen_texts(group: str, entries: Iterable[Entry]) -> list[bytes]:
     """Return what chosen_text() would for each entry, but avoid one Python function call per entry."""
     decree = decree_name(group)
     texts = [
-        _ChosenText(group, each.slot, each.revision, each.id or None, Raw(each.value), each.ballot, decree, each.count)
+        _ChosenText(
+            group,
+            each.slot,
+            each.revision,
+            each.id or None,
+            Raw(each.value),
+            each.ballot,
+            decree,
+            each.count,
+            each.time,
+            each.stream,
+            each.version,
+        )
         for each in entries
     ]
     return list(map(_encoder.encode, texts))

@@ -1,7 +1,7 @@
 """Executes the log deterministically on every node.
 
 replica            executes each chosen slot in order, and each command id once
-appender           turns commands into entries, and checks their ids and conditions
+appender           turns commands into entries, and checks their ids and conditions, and assigns versions
 snapshots          saves the replica's state periodically, and restores it after a restart
 executor           applies the operations of sessions to the state machines
 digests            checksums of the log, the results and the state, compared with the majority's

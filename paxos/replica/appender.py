@@ -1,26 +1,30 @@
 """Decide which commands of a chosen slot become entries, and at which revisions.
 
-Every replica makes the same decision, based on the next revision and the ids in use. The leader cannot decide
-beforehand, because it has many commands in flight. For each command, in this order:
+Every replica makes the same decision, based on the next revision, the ids in use and the last version of each stream.
+The leader cannot decide beforehand, because it has many commands in flight. For each command, in this order:
 
 1. If its id is in use, it is a duplicate and adds nothing, so retrying a successful append never conflicts.
-2. If its `after` names no id in use, or its `if_last_revision` is not the last revision, it is refused. Its id stays
-   free.
-3. Otherwise all its values get consecutive revisions.
+2. If its `after` names no id in use, its `if_last_revision` is not the last revision, or an `if_version` is not the
+   last version of its stream, it is refused. Its id stays free.
+3. Otherwise all its values get consecutive revisions, and those in a stream get that stream's next versions. Their time
+   is the batch's, unless the previous entry has a later one. The slot's notes record both (paxos/notes.py).
 
 A store does not record which commands of a slot were refused; paxos/batch.py derives that from the ids. For this to
 work, only the first command with an id counts in each slot, and a conditional append without an id must be the only
 command of its slot. Proposers follow both rules, and a command that breaks one is skipped.
 """
 
+from collections.abc import Iterable
 from itertools import repeat
 from operator import attrgetter
-from typing import cast
+from typing import Any, cast
 
 from msgspec.structs import replace
 
 from redpaxos.paxos.batch import NO_DIGEST, commands_in, entries_at, needs_own_slot, trimmed_value, trimmed_values
+from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Refusal, RefusalCause
+from redpaxos.paxos.notes import Run, decode_notes, encode_notes
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand
 
@@ -36,42 +40,73 @@ class Appender:
         self.store_reader = store_reader
         # The entries of recent ids. They are kept at least until they are stored, because writes may be deferred.
         self.unwritten: dict[str, tuple[Entry, ...]] = {}
+        # Likewise, the last version of each stream with a recent entry, and the slot of that entry.
+        self._heads: dict[str, tuple[int, int]] = {}
+        # The time of the last entry.
+        self.last_time = store_reader.last_time() if group == LOG else 0
+
+    @property
+    def has_unwritten(self) -> bool:
+        """Whether forget_written() may have anything to drop."""
+        return bool(self.unwritten or self._heads)
 
     def append(
         self, slot: int, batch: Batch, first_revision: int, first_id_revision: int
-    ) -> tuple[tuple[Entry, ...], tuple[Refusal, ...]]:
-        """Return the slot's entries, numbered from `first_revision`, and its refusals.
+    ) -> tuple[tuple[Entry, ...], tuple[Refusal, ...], bytes]:
+        """Return the slot's entries, numbered from `first_revision`, its refusals and its notes.
 
         The ids of entries below `first_id_revision` have expired.
         """
         commands = commands_in(batch)
-        if len(commands) > 1 and set(map(type, commands)) == {Command}:
-            ids = list(map(_id_of, commands))
-            if self.are_new(ids):
-                revisions = range(first_revision, first_revision + len(ids))
-                values = map(_value_of, cast("list[Command]", commands))
-                new = tuple(map(Entry, revisions, repeat(slot), repeat(batch.ballot), ids, values))
-                self.unwritten.update(zip(ids, zip(new, strict=True), strict=True))
-                return new, ()
+        ids = list(map(_id_of, commands))
+        are_new = len(commands) > 1 and self.are_new(ids)
+        if are_new and batch.time >= self.last_time and set(map(type, commands)) == {Command}:
+            self.last_time = batch.time
+            revisions = range(first_revision, first_revision + len(ids))
+            values = map(_value_of, cast("list[Command]", commands))
+            origin = repeat(slot), repeat(batch.ballot)
+            new = tuple(map(Entry, revisions, *origin, ids, values, repeat(0), repeat(batch.time)))
+            self.unwritten.update(zip(ids, zip(new, strict=True), strict=True))
+            return new, (), b""
         entries: list[Entry] = []
         refusals: list[Refusal] = []
         refused_ids: set[str] = set()
-        for command in commands:
-            if command.id and self._revision_of(command.id) >= first_id_revision:
+        runs: list[Run] = []
+        times: list[tuple[int, int]] = []
+        noted_time = batch.time
+        for index, command in enumerate(batch.actions):
+            if type(command) is not Append and type(command) is not Command:
                 continue
+            if not are_new:
+                if command.id and self._revision_of(command.id) >= first_id_revision:
+                    continue
+                if command.id in refused_ids or (len(commands) > 1 and needs_own_slot(command)):
+                    continue
             revision = first_revision + len(entries)
-            if command.id in refused_ids or (len(commands) > 1 and needs_own_slot(command)):
-                continue
-            cause = self._refusal_cause(command, revision, first_id_revision) if isinstance(command, Append) else None
-            if isinstance(command, Append) and cause:
-                refusals.append(Refusal(command, cause, revision - 1))
-                refused_ids.add(command.id)
-                continue
-            new = _entries_of(command, revision, slot, batch)
+            if isinstance(command, Command):
+                time = max(batch.time, self.last_time)
+                new: tuple[Entry, ...] = (Entry(revision, slot, batch.ballot, command.id, command.value, 0, time),)
+            else:
+                own_runs = self._admit(command, index, revision, first_id_revision)
+                if isinstance(own_runs, Refusal):
+                    refusals.append(own_runs)
+                    refused_ids.add(command.id)
+                    continue
+                time = max(batch.time if command.time is None else command.time, self.last_time)
+                stream, version = (own_runs[0].stream, own_runs[0].version) if own_runs else ("", 0)
+                value = command.values[0]
+                first = Entry(revision, slot, batch.ballot, command.id, value, command.count, time, stream, version)
+                new = (first, *_entries_after(first, command, own_runs)) if first.count > 1 else (first,)
+                runs += own_runs
+                self._note_heads(slot, own_runs)
+            if time != noted_time:
+                noted_time = time
+                times.append((revision, time))
+            self.last_time = time
             entries += new
             if command.id:
                 self.unwritten[command.id] = new
-        return tuple(entries), tuple(refusals)
+        return tuple(entries), tuple(refusals), encode_notes(runs, times)
 
     def are_new(self, ids: list[str]) -> bool:
         """Return whether these ids are distinct, non-empty and unused. An expired id counts as used."""
@@ -102,27 +137,49 @@ class Appender:
         entries = entries_at(self._group, revision, store_reader)
         return entries if revision >= horizon.first_revision else _recognized(entries, command)
 
-    def remember(self, entries: tuple[Entry, ...]) -> None:
-        """Record the ids of a slot's entries, whose revisions another replica has assigned."""
+    def remember(self, slot: int, entries: tuple[Entry, ...], notes: bytes) -> None:
+        """Record the ids, versions and time of a slot's entries, which another replica has assigned."""
+        self._note_heads(slot, decode_notes(notes).runs)
         for index, entry in enumerate(entries):
+            self.last_time = max(self.last_time, entry.time)
             if entry.id:
                 self.unwritten[entry.id] = entries[index : index + (entry.count or 1)]
 
     def forget_written(self, end_slot: int) -> None:
-        """Drop the cached entries of the slots below `end_slot`. The cache must not be empty."""
-        if next(iter(self.unwritten.values()))[0].slot < end_slot:
+        """Drop the cached entries and versions of the slots below `end_slot`."""
+        if self._heads:
+            self._heads = {stream: head for stream, head in self._heads.items() if head[1] >= end_slot}
+        if self.unwritten and next(iter(self.unwritten.values()))[0].slot < end_slot:
             self.unwritten = {key: entries for key, entries in self.unwritten.items() if entries[0].slot >= end_slot}
 
-    def _refusal_cause(self, append: Append, revision: int, first_id_revision: int) -> RefusalCause | None:
-        """Return why the append must be refused at this revision, or None."""
+    def _note_heads(self, slot: int, runs: Iterable[Run]) -> None:
+        for run in runs:
+            self._heads[run.stream] = run.version + run.count - 1, slot
+
+    def _admit(self, append: Append, index: int, revision: int, first_id_revision: int) -> list[Run] | Refusal:
+        """Check the conditions of an append at this revision. Return its refusal, or the run of each of its parts.
+
+        `index` is the position of the append among the slot's actions.
+        """
         if append.after:
             predecessor = self._revision_of(append.after)
             if predecessor < first_id_revision:
                 # Stores remove expired ids at different times, so replicas may report different causes, but all refuse.
-                return RefusalCause.EXPIRED_PREDECESSOR if predecessor else RefusalCause.MISSING_PREDECESSOR
+                cause = RefusalCause.EXPIRED_PREDECESSOR if predecessor else RefusalCause.MISSING_PREDECESSOR
+                return Refusal(append, cause, revision - 1)
         if append.if_last_revision is not None and append.if_last_revision != revision - 1:
-            return RefusalCause.CONFLICT
-        return None
+            return Refusal(append, RefusalCause.CONFLICT, revision - 1)
+        runs = []
+        offset = 0
+        for part in append.parts:
+            head = self._heads.get(part.stream)
+            last_version = head[0] if head else self.store_reader.last_version(part.stream)
+            if part.if_version is not None and part.if_version != last_version:
+                return Refusal(append, RefusalCause.CONFLICT, revision - 1, part, last_version)
+            version = max(last_version + 1, part.version)
+            runs.append(Run(part.stream, version, revision + offset, part.count, index, offset))
+            offset += part.count
+        return runs
 
     def _revision_of(self, command_id: str) -> int:
         """Return the revision of the entry with this id, or 0 if there is none."""
@@ -140,11 +197,12 @@ def _recognized(entries: tuple[Entry, ...], command: LogCommand) -> tuple[Entry,
     return tuple(replace(entry, value=value) for entry, value in zip(entries, values, strict=True))
 
 
-def _entries_of(command: LogCommand, revision: int, slot: int, batch: Batch) -> tuple[Entry, ...]:
-    """Return a command's entries, numbered from `revision`. Only the first carries the id and the count."""
-    if isinstance(command, Command):
-        return (Entry(revision, slot, batch.ballot, command.id, command.value),)
-    values = command.values
-    first = Entry(revision, slot, batch.ballot, command.id, values[0], command.count)
-    revisions = range(revision + 1, revision + len(values))
-    return (first, *map(Entry, revisions, repeat(slot), repeat(batch.ballot), repeat(""), values[1:]))
+def _entries_after(first: Entry, append: Append, runs: list[Run]) -> Iterable[Entry]:
+    """Return the entries of an append after its first. They carry neither the id nor the count."""
+    revisions = range(first.revision + 1, first.revision + first.count)
+    origin = repeat(first.slot), repeat(first.ballot)
+    columns: list[Iterable[Any]] = [revisions, *origin, repeat(""), append.values[1:], repeat(0), repeat(first.time)]
+    if runs:
+        columns.append([run.stream for run in runs for _ in range(run.count)][1:])
+        columns.append([run.version + offset for run in runs for offset in range(run.count)][1:])
+    return map(Entry, *columns)

@@ -4,7 +4,7 @@ A running digest covers all results. When a batch requests a digest, a digest of
 later batch may contain the majority's digest for that slot, and a replica with a different digest must stop. A replica
 that replays its log compares only the results, because another version of a machine may compute its digest differently.
 
-Since CHECKSUM_RELEASE, a running hash also covers the log: the revisions and the chosen value of each slot with
+Since CHECKSUM_RELEASE, a running hash also covers the log: the revisions, chosen value and notes of each slot with
 entries. A replay recomputes this hash from the stored slots and compares it too. The hash occupies separate bits of a
 requested digest, because a diverged log and a diverged state need different repairs.
 
@@ -83,7 +83,7 @@ class Digests:
         if learned.command_count:
             checksum = chosen_checksum(learned.value, batch)
             entries = b"%d %d %d;" % (learned.first_revision, learned.command_count, checksum)
-            self.of_log = zlib.crc32(entries, self.of_log)
+            self.of_log = zlib.crc32(learned.notes, zlib.crc32(entries, self.of_log))
 
     def after(self, slot: int) -> int:
         """Return the digest that was taken after this slot, or 0 if the slot requested no digest or is too old."""

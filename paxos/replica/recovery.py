@@ -58,7 +58,7 @@ def unchecked_batch(value: bytes) -> Batch:
 def execute_as_chosen(replica: Replica, found: Learned | Voted | SavedVote) -> Effects:
     """Execute a value in the next slot of a replica copy, as if it had been chosen."""
     batch = unchecked_batch(found.value)
-    chosen = Chosen(found.slot, found.ballot, encode_batch(batch.ballot, batch.actions, batch.timestamp))
+    chosen = Chosen(found.slot, found.ballot, encode_batch(batch.ballot, batch.actions, batch.timestamp, batch.time))
     # No node sent this message, so the source is empty. work() executes a large slot that handle() deferred.
     return replica.handle("", chosen) + replica.work()
 

@@ -66,4 +66,5 @@ def values_checksum(command: LogCommand) -> int:
 
 def refusal_checksum(append: Append) -> int:
     """Return the checksum for a refused append."""
-    return crc32(ascii((append.id, append.if_last_revision, append.after)).encode(), values_checksum(append))
+    conditions = ascii((append.id, append.if_last_revision, append.after, append.parts))
+    return crc32(conditions.encode(), values_checksum(append))

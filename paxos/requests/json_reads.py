@@ -1,7 +1,8 @@
 """Serves published reads of the log, `{"read": REVISION, "reply": NAME}`, with a page or a rejection.
 
-Revision 0 means the oldest untrimmed entry. A page includes the cluster id, because a revision is meaningless in the
-log of another cluster with the same name.
+Revision 0 means the oldest untrimmed entry. With a `"stream"`, the number is a version. selections.py reads the
+entries. A page includes the cluster id, because a revision or version is meaningless in the log of another cluster with
+the same name.
 
 Only the leader sends pages. After a read arrives, the leader asks a quorum to confirm that it still leads (queries.py).
 The read then waits until the store has every slot that the confirmation covers. A page's end is therefore above every
@@ -12,46 +13,33 @@ timer drives all of this, so the role observes no slots and adds nothing to the 
 """
 
 from collections import OrderedDict, deque
-from collections.abc import Iterator
 from math import inf
 from typing import assert_never, get_args
 
 import msgspec
 from msgspec import Raw, Struct
 
-from redpaxos.paxos.batch import entries_of
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Announcement, Effects, StartTimer, merge_effects, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Deposed, Elected, Expired, JsonRead
+from redpaxos.paxos.messages.log import SelectedPage
 from redpaxos.paxos.messages.wire import OVERLOADED
 from redpaxos.paxos.published.channels import chosen_texts, reply_channel
 from redpaxos.paxos.requests.queries import ConfirmEnd, EndConfirmed
+from redpaxos.paxos.requests.selections import PageReader
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import Learned
-from redpaxos.paxos.values import Entry
 
 JsonReadMessage = JsonRead | EndConfirmed | Elected | Deposed | Expired
 
 NEXT_READ = "next published read"
 
 # The size of a page without a `limit`. With one, a page may hold more bytes.
-_PAGE_ENTRY_COUNT = 1000
 _PAGE_BYTES = 64 * 1024
 _LIMITED_PAGE_BYTES = 1024 * 1024
-# The store is read in steps of this size.
-_SCAN_BYTES = 32 * 1024
 _WAITING_COUNT = 1000
 # This prevents one consumer from filling the queue.
 _WAITING_COUNT_PER_NAME = 64
-# The components of a page's estimated cost to the leader.
-_READ_SECONDS = 500e-6
-_SLOT_SECONDS = 12e-6
-_ENTRY_SECONDS = 1e-6
-_BYTE_SECONDS = 8e-9
-# A page ends with the slot that reaches this cost, which bounds how long a write waits behind it. Each read also waits
-# for the writes in flight, so with much smaller pages a consumer could not catch up with a busy publisher.
-_PAGE_SECONDS = 0.02
 # The pause after a page equals its cost. It is longer while the log grows, and longer still while many reads are
 # pending.
 _WRITE_PAUSE_FACTOR = 3
@@ -76,11 +64,25 @@ class _Page(Struct, omit_defaults=True, kw_only=True):
     id: str = ""
 
 
+class _StreamPage(Struct, omit_defaults=True, kw_only=True):
+    read: int
+    stream: str
+    entries: list[Raw]
+    cluster_id: str = ""
+    first_version: int
+    next_version: int = 0
+    last_version: int
+    id: str = ""
+
+
 class _Refusal(Struct, omit_defaults=True, kw_only=True):
     read: int
     reason: str
     cluster_id: str = ""
     first_revision: int = 0
+    stream: str = ""
+    first_version: int = 0
+    last_version: int = 0
     id: str = ""
 
 
@@ -90,12 +92,12 @@ class _WaitingRead(Struct):
     deadline_milliseconds: float
 
 
-def _reply(read: JsonRead, answer: _Page | _Refusal) -> Effects:
+def _reply(read: JsonRead, answer: _Page | _StreamPage | _Refusal) -> Effects:
     return Effects(announce=(Announcement(reply_channel(read.reply), msgspec.json.encode(answer)),))
 
 
 def _refuse(read: JsonRead, reason: str) -> Effects:
-    return _reply(read, _Refusal(read=read.first_revision, reason=reason, id=read.id))
+    return _reply(read, _Refusal(read=read.selection.position, reason=reason, stream=read.selection.stream, id=read.id))
 
 
 class JsonReadHandler:
@@ -182,11 +184,11 @@ class JsonReadHandler:
             return sending_local(ConfirmEnd(self._last_number)) + self._wait(self._settings.retry_seconds)
         if number > self._confirmed.number:
             return self._wait(self._settings.retry_seconds)
-        end_slot, end_revision = self._store_reader.learned_end(LOG)
+        end_slot = self._store_reader.learned_end(LOG)[0]
         if end_slot < self._confirmed.end_slot or self._cluster_id.is_awaited:
             return self._wait(_POLL_SECONDS)
         self._waiting.move_to_end(name)
-        answer, pause_seconds = self._answer(self._take(name), end_revision)
+        answer, pause_seconds = self._answer(self._take(name))
         if end_slot > self._last_end_slot:
             pause_seconds *= _WRITE_PAUSE_FACTOR
         if self._waiting_count >= _FLOOD_COUNT:
@@ -198,52 +200,53 @@ class JsonReadHandler:
         self._is_timer_running = True
         return Effects(timers=(StartTimer(NEXT_READ, seconds),))
 
-    def _answer(self, read: JsonRead, end_revision: int) -> tuple[Effects, float]:
-        """Return the response and its cost in seconds. A read of a trimmed revision is told where the log starts."""
-        first_revision = self._store_reader.horizon(LOG).first_revision
-        start = read.first_revision or first_revision
-        cluster_id = self._cluster_id.known
-        if start < first_revision:
-            reason = f"revision {start} is trimmed: the log begins at revision {first_revision}"
-            refusal = _Refusal(
-                read=start, reason=reason, cluster_id=cluster_id, first_revision=first_revision, id=read.id
-            )
-            return _reply(read, refusal), _READ_SECONDS
-        end_revision = max(end_revision, first_revision)
-        entries, cost_seconds = self._read_entries(start, end_revision, read.limit)
-        texts = list(map(Raw, chosen_texts(LOG, entries)))
-        page = _Page(
-            read=read.first_revision,
-            entries=texts,
+    def _answer(self, read: JsonRead) -> tuple[Effects, float]:
+        """Return the response and its cost in seconds."""
+        limit_bytes = _LIMITED_PAGE_BYTES if read.selection.limit else min(_PAGE_BYTES, self._settings.page_bytes)
+        reader = PageReader(read.selection, limit_bytes, self._store_reader)
+        describe = _stream_answer if read.selection.stream else _log_answer
+        answer = describe(read, reader.read(), self._cluster_id.known)
+        return _reply(read, answer), reader.cost_seconds
+
+
+def _log_answer(read: JsonRead, page: SelectedPage, cluster_id: str) -> _Page | _Refusal:
+    """Return a page of the log. A read of a trimmed revision is told where the log starts."""
+    start = read.selection.position
+    first = page.first_revision
+    if page.is_trimmed:
+        reason = f"revision {start} is trimmed: the log begins at revision {first}"
+        return _Refusal(read=start, reason=reason, cluster_id=cluster_id, first_revision=first, id=read.id)
+    return _Page(
+        read=start,
+        entries=list(map(Raw, chosen_texts(LOG, page.entries))),
+        cluster_id=cluster_id,
+        first_revision=first,
+        next_revision=page.next_position,
+        end_revision=page.end_revision,
+        id=read.id,
+    )
+
+
+def _stream_answer(read: JsonRead, page: SelectedPage, cluster_id: str) -> _StreamPage | _Refusal:
+    """Return a page of a stream. A read of a trimmed version is told where the stream starts."""
+    start = read.selection.position
+    if page.is_trimmed:
+        return _Refusal(
+            read=start,
+            reason=f"version {start} is trimmed: the stream begins at version {page.first_version}",
             cluster_id=cluster_id,
-            first_revision=first_revision,
-            next_revision=start + len(texts),
-            end_revision=end_revision,
+            stream=read.selection.stream,
+            first_version=page.first_version,
+            last_version=page.last_version,
             id=read.id,
         )
-        return _reply(read, page), cost_seconds
-
-    def _read_entries(self, start: int, end_revision: int, limit: int) -> tuple[list[Entry], float]:
-        """Return a page of entries starting at `start`, and its cost in seconds."""
-        entries: list[Entry] = []
-        cost_seconds = _READ_SECONDS
-        first = self._store_reader.learned_at_revision(LOG, start) if start < end_revision else None
-        if first is None:
-            return entries, cost_seconds
-        size = 0
-        limit_count = limit or _PAGE_ENTRY_COUNT
-        limit_bytes = _LIMITED_PAGE_BYTES if limit else min(_PAGE_BYTES, self._settings.page_bytes)
-        for slot in self._slots_from(first.slot):
-            size += len(slot.value)
-            cost_seconds += _SLOT_SECONDS + slot.command_count * _ENTRY_SECONDS + len(slot.value) * _BYTE_SECONDS
-            if slot.command_count:
-                entries += [entry for entry in entries_of(slot, self._store_reader) if entry.revision >= start]
-            if cost_seconds >= _PAGE_SECONDS or size >= limit_bytes or len(entries) >= limit_count:
-                break
-        return entries[:limit_count], cost_seconds
-
-    def _slots_from(self, first_slot: int) -> Iterator[Learned]:
-        """Yield the stored slots, starting at `first_slot`."""
-        while slots := self._store_reader.learned(LOG, first_slot, _SCAN_BYTES):
-            yield from slots
-            first_slot = slots[-1].slot + 1
+    return _StreamPage(
+        read=start,
+        stream=read.selection.stream,
+        entries=list(map(Raw, chosen_texts(LOG, page.entries))),
+        cluster_id=cluster_id,
+        first_version=page.first_version,
+        next_version=page.next_position,
+        last_version=page.last_version,
+        id=read.id,
+    )

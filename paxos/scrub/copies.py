@@ -38,5 +38,6 @@ def send_learned(caller: str, request: AskCopy, store_reader: StoreReader) -> Ef
         return sending(caller, copy) + sending_local(DamageFound(error.damage))
     row = None
     if page and page[0].slot == slot:
-        row = LearnedRow(page[0].ballot, page[0].value, page[0].first_revision, page[0].command_count)
+        found = page[0]
+        row = LearnedRow(found.ballot, found.value, found.first_revision, found.command_count, found.notes)
     return sending(caller, LearnedCopy(group, slot, row, horizon, truncated_end))

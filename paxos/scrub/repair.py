@@ -19,8 +19,8 @@ from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, Vot
 from redpaxos.paxos.releases import STORE_CHECK_RELEASE
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import Record, Removed, Repaired, Voted
-from redpaxos.paxos.tombstones import is_compacted
+from redpaxos.paxos.storage.records import Horizon, Record, Removed, Repaired, Voted
+from redpaxos.paxos.tombstones import is_compacted, is_stub
 
 REPAIR = "repair"
 """The name of the timer that ends an attempt."""
@@ -133,25 +133,36 @@ class Repair:
         row = copy.row
         if row is None:
             is_deleted = copy.slot < copy.truncated_end
-            if is_deleted and self._has_discarded_as_much(copy) and self._is_truncated(copy):
-                return self._replace(attempt, Removed(copy.group, copy.slot, 0, 0, ()))
+            if is_deleted and self._has_discarded_as_much(copy) and self._may_lose_notes(copy):
+                return self._replace(attempt, Removed(copy.group, copy.slot, 0, 0, ()), *self._numbered_as(copy))
             return NOTHING
         if _may_be_purged(copy, row) and not self._has_discarded_as_much(copy):
             return NOTHING
-        # A compacted slot cannot be executed, so a snapshot must cover it.
-        if is_compacted(row.value) and not self._is_truncated(copy):
+        # A compacted slot cannot be executed, so a snapshot must cover it. It may also be a stub with fewer notes.
+        if is_compacted(row.value) and not self._may_lose_notes(copy):
             return NOTHING
         # The purge never revisits a slot, so the trimmed values of this copy would stay on the disk.
         purged_slot = self._store_reader.horizon(copy.group).purged_slot
         if copy.horizon.purged_slot <= copy.slot < purged_slot:
             return NOTHING
-        repaired = Repaired(copy.group, copy.slot, row.ballot, row.value, row.first_revision, row.command_count)
+        revisions = row.first_revision, row.command_count
+        repaired = Repaired(copy.group, copy.slot, row.ballot, row.value, *revisions, row.notes)
         # If the row was compacted here, the store may accept only a compacted copy, which the sender will have later.
         # So the attempt stays open for other replies, and does not count as failed.
         may_be_compacted_here = copy.slot < purged_slot and self._is_truncated(copy)
         if may_be_compacted_here and not is_compacted(row.value):
             return Effects(persist=(repaired,))
-        return self._replace(attempt, repaired)
+        return self._replace(attempt, repaired, *(self._numbered_as(copy) if is_stub(row.value) else ()))
+
+    def _may_lose_notes(self, copy: LearnedCopy) -> bool:
+        """Return whether a snapshot covers the slot, and this log has the slots that may have superseded its notes."""
+        end_slot = self._store_reader.learned_end(copy.group)[0]
+        return self._is_truncated(copy) and end_slot >= copy.horizon.end_slot
+
+    def _numbered_as(self, copy: LearnedCopy) -> tuple[Horizon, ...]:
+        """Return the record that makes other nodes learn those later slots with numberings (paxos/replica/purge.py)."""
+        is_behind = self._store_reader.horizon(copy.group).end_slot < copy.horizon.end_slot
+        return (Horizon(copy.group, copy.horizon.end_slot),) if is_behind else ()
 
     def _has_discarded_as_much(self, copy: LearnedCopy) -> bool:
         """Return whether this store has discarded all values and ids that the copy's store has discarded."""
@@ -165,14 +176,13 @@ class Repair:
 
     # ---- attempts ----------------------------------------------------------------------------------------------------
 
-    def _replace(self, attempt: _Attempt, record: Record) -> Effects:
-        """Write the record, unless the row has been replaced or truncated meanwhile.
+    def _replace(self, attempt: _Attempt, *records: Record) -> Effects:
+        """Write the records, unless the row has been replaced or truncated meanwhile.
 
         The next step of the repair verifies that the row is no longer damaged.
         """
         attempt.has_copy = True
-        records = (record,) if self._is_damaged(attempt.damage) else ()
-        return Effects(persist=records) + _continue_after(0.0)
+        return Effects(persist=records if self._is_damaged(attempt.damage) else ()) + _continue_after(0.0)
 
     def _is_damaged(self, damage: Damage) -> bool:
         try:

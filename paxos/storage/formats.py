@@ -19,8 +19,24 @@ from collections.abc import Iterable
 
 from redpaxos.paxos.ballot import FORGOTTEN
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.releases import FIRST_RELEASE, ROLLBACK_DETECTION_RELEASE, STORE_CHECK_RELEASE, TRIM_RELEASE
-from redpaxos.paxos.storage.records import Horizon, Marked, PeerStore, Promised, Purged, Record, Removed, Repaired
+from redpaxos.paxos.releases import (
+    FIRST_RELEASE,
+    ROLLBACK_DETECTION_RELEASE,
+    STORE_CHECK_RELEASE,
+    STREAM_RELEASE,
+    TRIM_RELEASE,
+)
+from redpaxos.paxos.storage.records import (
+    Horizon,
+    Learned,
+    Marked,
+    PeerStore,
+    Promised,
+    Purged,
+    Record,
+    Removed,
+    Repaired,
+)
 
 RELEASE = 8
 """The release of this code."""
@@ -68,6 +84,8 @@ def release_of_record(record: Record) -> int:
         return recorded_release((record.store,))
     if isinstance(record, Marked):
         return ROLLBACK_DETECTION_RELEASE
+    if isinstance(record, Learned):
+        return STREAM_RELEASE if record.notes or record.last_time else FIRST_RELEASE
     if isinstance(record, Repaired):
         return STORE_CHECK_RELEASE
     trims = isinstance(record, Horizon | Purged | Removed)

@@ -2,6 +2,8 @@
 
 from redpaxos.simulation.world.world import World
 
+_START_UNIX_MILLISECONDS = 1_800_000_000_000
+
 
 class NodeClock:
     """Measures the seconds since the start of the run, as seen by one node."""
@@ -32,6 +34,10 @@ class NodeClock:
     def milliseconds(self, later_seconds: float = 0.0) -> int:
         """Return the clock's reading, now or after this much virtual time."""
         return int((self._seconds() + later_seconds / self._rate) * 1000)
+
+    def unix_milliseconds(self) -> int:
+        """Return the reading as a wall clock shows it."""
+        return _START_UNIX_MILLISECONDS + self.milliseconds()
 
     def _seconds(self) -> float:
         return self._base_seconds + (self._world.now - self._base_time) / self._rate

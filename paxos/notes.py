@@ -1,0 +1,102 @@
+"""What executing a slot decides about its entries besides their revisions: their versions, and corrections of times.
+
+A chosen value cannot hold these *notes*, because the leader does not know which appends in flight will succeed. Every
+replica derives the same notes, and stores them with the slot. They are sent with the slot to a replica that cannot
+derive them, and the log's hash covers them. Most slots without streams have no notes. Since release 8.
+"""
+
+from bisect import bisect_right
+from collections.abc import Sequence
+from operator import attrgetter, itemgetter
+
+import msgspec
+from msgspec import Raw, Struct
+from msgspec.structs import replace
+
+from redpaxos.paxos.values import Entry
+
+
+class Run(Struct, frozen=True, array_like=True, gc=False):
+    """The `count` consecutive entries that one part of an append became, from this version and revision on."""
+
+    stream: str
+    version: int
+    revision: int
+    count: int
+    # The index of the append among the slot's actions, and of the part's first value in the append. Neither applies to
+    # a compacted slot.
+    action_index: int
+    value_index: int
+
+    @property
+    def last_version(self) -> int:
+        """The version of the run's last entry."""
+        return self.version + self.count - 1
+
+
+class Notes(Struct, frozen=True, array_like=True, gc=False):
+    """The notes of one slot. Both sequences are in the order of their revisions."""
+
+    runs: Sequence[Run] = ()
+    # Each revision at which the time of the entries changes, with the new time. It starts as the batch's time.
+    times: Sequence[tuple[int, int]] = ()
+
+    def time_of(self, revision: int, batch_time: int) -> int:
+        """Return the time of the slot's entry with this revision."""
+        index = bisect_right(self.times, revision, key=itemgetter(0))
+        return self.times[index - 1][1] if index else batch_time
+
+
+class _Times(Struct, array_like=True, gc=False):
+    """Notes whose runs are not decoded."""
+
+    runs: Raw
+    times: list[tuple[int, int]]
+
+
+NO_NOTES = Notes()
+
+_encode = msgspec.msgpack.Encoder().encode
+_decode = msgspec.msgpack.Decoder(Notes).decode
+_decode_times = msgspec.msgpack.Decoder(_Times).decode
+# How encoded notes begin if their runs are empty. The last byte of the empty notes stands for their times.
+_WITHOUT_RUNS = _encode(NO_NOTES)[:-1]
+
+
+def encode_notes(runs: Sequence[Run], times: Sequence[tuple[int, int]]) -> bytes:
+    """Return notes as records and messages carry them. A slot without notes has an empty string."""
+    return _encode(Notes(runs, times)) if runs or times else b""
+
+
+def decode_notes(content: bytes) -> Notes:
+    """Decode a result of encode_notes()."""
+    return _decode(content) if content else NO_NOTES
+
+
+def decode_times(content: bytes) -> Notes:
+    """Like decode_notes(), but skip the runs, which take most of the time."""
+    return Notes((), _decode_times(content).times) if content else NO_NOTES
+
+
+def has_runs(content: bytes) -> bool:
+    """Return whether these encoded notes have any run, without decoding them."""
+    return bool(content) and not content.startswith(_WITHOUT_RUNS)
+
+
+def with_notes(entries: tuple[Entry, ...], notes: Notes) -> tuple[Entry, ...]:
+    """Return consecutive entries of one slot with their streams, their versions and their corrected times."""
+    if notes is NO_NOTES or not entries:
+        return entries
+    result = list(entries)
+    if notes.times:
+        result = [replace(entry, time=notes.time_of(entry.revision, entry.time)) for entry in entries]
+    first = entries[0].revision
+    end = first + len(entries)
+    # The last run that begins at or before the first entry may contain that entry.
+    begin_index = max(0, bisect_right(notes.runs, first, key=attrgetter("revision")) - 1)
+    end_index = bisect_right(notes.runs, end - 1, key=attrgetter("revision"))
+    for run in notes.runs[begin_index:end_index]:
+        for revision in range(max(first, run.revision), min(end, run.revision + run.count)):
+            version = run.version + revision - run.revision
+            result[revision - first] = replace(result[revision - first], stream=run.stream, version=version)
+    return tuple(result)

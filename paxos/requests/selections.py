@@ -1,0 +1,150 @@
+"""Reads one page of the log's entries from a store: all entries, those of one stream, or those with a prefix.
+
+A page ends when it is full, or when reading it has cost so much that writes should not wait any longer. So a page may
+be short, and a filtered page may be empty. Its `next_position` says where to continue.
+
+The cost of a stream's page depends only on the entries in it. The store maps each version to its revision, and the
+notes of that slot say which of its appends to decode.
+"""
+
+from bisect import bisect_left
+from collections.abc import Iterator
+
+from redpaxos.paxos.batch import entries_in_runs, entries_of, time_in
+from redpaxos.paxos.errors import InvariantViolation
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.log import SelectedPage, Selection
+from redpaxos.paxos.notes import decode_notes
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Learned
+from redpaxos.paxos.values import Entry
+
+# The number of entries in a page without a `limit`.
+_PAGE_ENTRY_COUNT = 1000
+# The store is read in steps of this size.
+_SCAN_BYTES = 32 * 1024
+# The components of a page's estimated cost to the node.
+_READ_SECONDS = 500e-6
+_SLOT_SECONDS = 12e-6
+_LOOKUP_SECONDS = 24e-6
+_ENTRY_SECONDS = 1e-6
+_BYTE_SECONDS = 8e-9
+# A page ends with the slot that reaches this cost, which bounds how long a write waits behind it. Each read also waits
+# for the writes in flight, so with much smaller pages a consumer could not catch up with a busy publisher.
+_PAGE_SECONDS = 0.02
+
+
+class PageReader:
+    """Reads one page, and estimates what that has cost."""
+
+    def __init__(self, selection: Selection, limit_bytes: int, store_reader: StoreReader) -> None:
+        self.cost_seconds = _READ_SECONDS
+        self._selection = selection
+        self._store_reader = store_reader
+        self._limit_count = selection.limit or _PAGE_ENTRY_COUNT
+        self._left_bytes = limit_bytes
+        self._entries: list[Entry] = []
+        self._first_revision = store_reader.horizon(LOG).first_revision
+        self._end_revision = max(store_reader.learned_end(LOG)[1], self._first_revision)
+
+    def read(self, number: int = 0) -> SelectedPage:
+        """Return the page. `number` is the number of the request."""
+        return self._read_stream(number) if self._selection.stream else self._read_log(number)
+
+    @property
+    def _is_full(self) -> bool:
+        return self.cost_seconds >= _PAGE_SECONDS or self._left_bytes <= 0 or len(self._entries) >= self._limit_count
+
+    def _charge(self, slot: Learned, entry_count: int) -> None:
+        self.cost_seconds += _SLOT_SECONDS + entry_count * _ENTRY_SECONDS + len(slot.value) * _BYTE_SECONDS
+
+    def _add(self, entries: list[Entry]) -> None:
+        self._entries += entries
+        self._left_bytes -= sum([len(entry.value) + len(entry.id) + len(entry.stream) for entry in entries])
+
+    # ---- the log -----------------------------------------------------------------------------------------------------
+
+    def _read_log(self, number: int) -> SelectedPage:
+        first = self._first_revision
+        end = self._end_revision
+        start = self._selection.position or first
+        if start < first:
+            return SelectedPage(number, (), first, end, is_trimmed=True)
+        if self._selection.since:
+            # Times never decrease, so a binary search works.
+            start += bisect_left(range(start, end), self._selection.since, key=self._time_at)
+        next_revision = self._scan(start) if start < end else start
+        if len(self._entries) > self._limit_count:
+            next_revision = self._entries[self._limit_count].revision
+        return SelectedPage(number, tuple(self._entries[: self._limit_count]), first, end, next_revision)
+
+    def _time_at(self, revision: int) -> int:
+        self.cost_seconds += _LOOKUP_SECONDS
+        return time_in(self._slot_of(revision), revision)
+
+    def _scan(self, start: int) -> int:
+        """Add the selected entries from this revision on, and return the first revision that was not scanned."""
+        prefix = self._selection.prefix
+        next_revision = start
+        for slot in self._slots_from(start):
+            self._charge(slot, slot.command_count)
+            if prefix:
+                runs = [run for run in decode_notes(slot.notes).runs if run.stream.startswith(prefix)]
+                self._add([entry for entry in entries_in_runs(slot, runs) if entry.revision >= start])
+            else:
+                self._left_bytes -= len(slot.value)
+                entries = entries_of(slot, self._store_reader) if slot.command_count else ()
+                self._entries += [entry for entry in entries if entry.revision >= start]
+            next_revision = max(next_revision, slot.first_revision + slot.command_count)
+            if self._is_full:
+                break
+        return next_revision
+
+    def _slots_from(self, revision: int) -> Iterator[Learned]:
+        """Yield the stored slots, starting at the slot of this revision."""
+        first_slot = self._slot_of(revision).slot
+        while slots := self._store_reader.learned(LOG, first_slot, _SCAN_BYTES):
+            yield from slots
+            first_slot = slots[-1].slot + 1
+
+    def _slot_of(self, revision: int) -> Learned:
+        slot = self._store_reader.learned_at_revision(LOG, revision)
+        if slot is None:
+            raise InvariantViolation(f"revision {revision} is neither trimmed nor in the store")
+        return slot
+
+    # ---- one stream --------------------------------------------------------------------------------------------------
+
+    def _read_stream(self, number: int) -> SelectedPage:
+        selection = self._selection
+        last = self._store_reader.last_version(selection.stream)
+        first = 1
+        if self._first_revision > 1:
+            # Revisions increase with versions, and a version whose revision the store has dropped gives 0.
+            first += bisect_left(range(1, last + 1), self._first_revision, key=self._revision_of)
+        if selection.is_backwards:
+            versions = range(min(selection.position or last, last), first - 1, -1)
+        else:
+            versions = range(selection.position or first, last + 1)
+        is_trimmed = selection.position > 0 and versions.start in range(1, first)
+        while versions and not is_trimmed and not self._is_full:
+            versions = versions[self._add_from_slot(versions[: self._limit_count - len(self._entries)]) :]
+        next_version = versions.start if versions and not is_trimmed else 0
+        revisions = self._first_revision, self._end_revision
+        return SelectedPage(number, tuple(self._entries), *revisions, next_version, first, last, is_trimmed)
+
+    def _revision_of(self, version: int) -> int:
+        return self._store_reader.revision_of_version(self._selection.stream, version)
+
+    def _add_from_slot(self, versions: range) -> int:
+        """Add the first of these versions, and those after it that share its slot. Return how many that are."""
+        stream = self._selection.stream
+        slot = self._slot_of(self._revision_of(versions.start))
+        runs = [run for run in decode_notes(slot.notes).runs if run.stream == stream]
+        entries = [entry for entry in entries_in_runs(slot, runs) if entry.version in versions][:: versions.step]
+        if not entries or entries[0].version != versions.start:
+            raise InvariantViolation(f"version {versions.start} of stream {stream!r} is not in slot {slot.slot}")
+        self.cost_seconds += _LOOKUP_SECONDS
+        self._charge(slot, len(entries))
+        self._add(entries)
+        return len(entries)
