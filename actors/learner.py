@@ -19,6 +19,7 @@ from redpaxos.paxos.errors import DamagedStateError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.local import Expired, Stopping
+from redpaxos.paxos.replica.completeness import Completeness
 from redpaxos.paxos.replica.executor import verify_snapshot
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
@@ -43,6 +44,8 @@ class LearnerCycle(Cycle):
     def __init__(self, wiring: Wiring) -> None:
         super().__init__(wiring)
         self._answer_decree = partial(answer_as_learner, wiring.storage)
+        # The slots below this one are known to be synced.
+        self._synced_end = wiring.storage.learned_end(LOG)[0]
 
     def subscribe(self) -> None:
         """Also subscribe to the channel on which clients and acceptors reach this actor."""
@@ -107,7 +110,27 @@ class LearnerCycle(Cycle):
             "has_state": not replica.is_without_state,
             "is_half_restored": replica.executor.key_value is not None and replica.executor.key_value.is_restoring,
             **self._quota_report(replica),
+            **self._copy_report(replica),
         }
+
+    def _copy_report(self, replica: Replica) -> dict[str, int]:
+        """Return the reasons why the replica is not a complete copy, or an empty dictionary if it is one."""
+        report: dict[str, int] = {"is_in_memory": True} if self._wiring.context.is_in_memory else {}
+        required_end = self._log.role(Completeness).required_end
+        synced_end = max(self._synced_end, replica.snapshots.durable_slot)
+        if synced_end < required_end <= replica.next_slot:
+            # An operator may retire another copy because of this report, so the slots must survive a power failure.
+            self._sync_log()
+            synced_end = self._synced_end
+        if required_end and (replica.is_without_state or synced_end < required_end):
+            report["required_slots"] = required_end
+        return report
+
+    def _sync_log(self) -> None:
+        """Sync the log, including the deferred records."""
+        self._outbox.catch_up()
+        self._wiring.storage.write((), sync=True)
+        self._synced_end = self._wiring.storage.learned_end(LOG)[0]
 
     def _slot_revisions(self, replica: Replica) -> list[tuple[int, int]]:
         """Return the next slot and a few earlier ones, each with the revision at which it begins."""
@@ -148,10 +171,8 @@ class LearnerCycle(Cycle):
     def save(self, part: SnapshotPart) -> None:
         """Save a part of a snapshot. Only the last part has a digest."""
         if part.digest:
-            # Sync the log first, including the deferred records, because a snapshot that is ahead of its log is
-            # useless.
-            self._outbox.catch_up()
-            self._wiring.storage.write((), sync=True)
+            # Sync the log first, because a snapshot that is ahead of its log is useless.
+            self._sync_log()
         # The log is truncated below a snapshot, so the snapshot is tested first. A replica without state copied
         # the snapshot from another replica, which has tested it.
         test = None if self._log.role(Replica).is_without_state else self._can_restore

@@ -65,6 +65,8 @@ class NodeContext(Struct, frozen=True):
     # The cluster version, and the releases that the nodes support.
     releases: Releases = field(default_factory=Releases)
     cluster_id: ClusterId = field(default_factory=ClusterId)
+    # Whether the actor's store is lost when its process ends.
+    is_in_memory: bool = False
 
     @property
     def first_number(self) -> int:

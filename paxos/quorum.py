@@ -34,6 +34,19 @@ class Quorum(Struct, frozen=True):
         return hashlib.sha256(text.encode()).hexdigest()[:16]
 
     @property
+    def spare_count(self) -> int:
+        """Return how many members may be lost while the others still form a quorum."""
+        return len(self.members) - max(self.prepare_count, self.accept_count)
+
+    @property
+    def copy_count(self) -> int:
+        """Return how many replicas must have a slot on disk before its votes are deleted.
+
+        That is one more than may be lost, and at least two. A single member cannot survive a lost disk anyway.
+        """
+        return 1 if len(self.members) == 1 else max(self.spare_count, 1) + 1
+
+    @property
     def admit_count(self) -> int:
         """Return how many other members must have registered a store before it may vote.
 
@@ -42,8 +55,7 @@ class Quorum(Struct, frozen=True):
         docs/internals/protocol.md#bootstrap-and-lost-disks derives the number.
         """
         size = len(self.members)
-        # This many members may be lost while the others still form a quorum.
-        spare = size - max(self.prepare_count, self.accept_count)
+        spare = self.spare_count
         # At least one disk counts as lost: the store's own. And no more than all other members can register a store.
         return min((size + max(spare, 1)) // 2, size - 1)
 

@@ -105,3 +105,6 @@ VOTES_BACKUP_RELEASE = 7
 
 STANDALONE_TRUNCATION_RELEASE = 7
 """A cluster of one member truncates its log, and an acceptor without a replica drops votes."""
+
+MEDIUM_RELEASE = 8
+"""A node says whether its store is on disk or in memory. Older nodes ignore that, so the node's own release counts."""

@@ -17,6 +17,17 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "The cluster will lose its quorum if one more node fails. Run `redpaxos status` to see which members are missing."}
+      # The last condition of these two rules skips a rolling upgrade, in which older nodes do not report their copies.
+      - alert: RedpaxosCopiesFew
+        expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) > 0 and count by (job) (redpaxos_complete_copies) >= count by (job) (redpaxos_release)
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "Old votes are deleted, and too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner with a data directory, and replace no node until it is ready."}
+      - alert: RedpaxosVotesKept
+        expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) == 0 and count by (job) (redpaxos_complete_copies) >= count by (job) (redpaxos_release)
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "The acceptors' disks grow, because too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner with a data directory."}
       - alert: RedpaxosRestoreUnfinished
         expr: min by (job) (redpaxos_half_restored) == 1
         for: 10m

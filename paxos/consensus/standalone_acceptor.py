@@ -1,8 +1,8 @@
 """Truncate the votes of an acceptor that has no replica on its node, up to where the leader has truncated its log.
 
-The leader truncates a slot only when synced snapshots cover it: the leader's own, and one on another node for each disk
-loss that the cluster tolerates (paxos/replica/truncation.py). The acceptor ignores the reports of other nodes, because
-two temporary learners may each have truncated based on the other's report.
+The leader reports a slot as deletable only when synced snapshots cover it: on one disk more than the cluster may lose
+(paxos/replica/copies.py). The acceptor ignores the reports of other nodes, because two temporary learners may each have
+truncated based on the other's report.
 docs/internals/protocol.md#snapshots-and-truncation has the argument.
 """
 
@@ -22,16 +22,19 @@ class StandaloneAcceptor:
         self._releases = context.releases
         self._members = context.quorum.members
         self._acceptor = acceptor
+        self._is_in_memory = context.is_in_memory
 
     def handle(self, source: str, message: SnapshotSaved) -> Effects:
         """Truncate the votes up to the reported slot, if the report comes from the owner of the promised ballot.
 
-        If the sender is a member, reply that it need not wait for a snapshot from this node.
+        If the sender is a member, reply that it need not wait for a snapshot from this node. An acceptor in memory
+        replies to every replica, because a cluster that runs in memory need not wait for copies on disk.
         """
         # An older learner would ask only this node for the truncated slots.
         if self._releases.cluster < STANDALONE_TRUNCATION_RELEASE:
             return NOTHING
-        answer = sending(source, NoReplica()) if source in self._members else NOTHING
+        should_answer = source in self._members or self._is_in_memory
+        answer = sending(source, NoReplica(self._is_in_memory)) if should_answer else NOTHING
         if source != self._acceptor.promised.node:
             return answer
-        return answer + self._acceptor.votes.truncate(message.truncated_end)
+        return answer + self._acceptor.truncate(message)

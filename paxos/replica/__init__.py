@@ -15,6 +15,8 @@ upgrade            finalizes the upgrade to a later release
 purge              reclaims the space of trimmed entries
 compaction         discards the history, snapshot and log that still contain deleted state
 truncation         deletes slots that the log no longer needs
+copies             counts the other replicas that hold a slot on disk
+completeness       tracks whether this replica has all slots whose votes are deleted
 recovery           executes votes on a copy of the replica, for a backup without a quorum
 snapshot_transfer  copies another replica's state to a replica without state
 

@@ -1,14 +1,16 @@
 """Truncation: deletes slots that only changed state machines, so that the log does not grow without bound.
 
-A slot that produced entries is kept, because users read the proposed values. Any other slot is deleted once enough
-nodes have its effects in a snapshot on disk: this node, and one other node for each disk loss that the cluster
-tolerates. Some of the log before the snapshot is retained for nodes that were briefly offline; a node that was offline
-for longer copies a snapshot (paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for
-these slots, and an acceptor without a replica follows the leader. Chandra, Griesemer, Redstone, "Paxos Made Live"
-(2007), section 5.5. docs/internals/protocol.md#snapshots-and-truncation explains why nothing is lost.
+A slot that produced entries is kept, because users read the proposed values. Any other slot is deleted once its effects
+are in this node's snapshot, and in snapshots on one disk more than the cluster may lose (copies.py). Some of the log
+before the snapshot is retained for nodes that were briefly offline; a node that was offline for longer copies a
+snapshot (paxos/replica/snapshot_transfer.py). The acceptor on the same node deletes its votes for these slots, and an
+acceptor without a replica follows the leader. Chandra, Griesemer, Redstone, "Paxos Made Live" (2007), section 5.5.
+docs/internals/protocol.md#snapshots-and-truncation explains why nothing is lost.
 
-A non-member can leave permanently at any time. So its snapshot counts towards that number only for a short time after
-each report, if at all. A non-member therefore repeats its report while the log grows.
+A replica may have truncated further than the present copies justify, for example because it started from another
+replica's snapshot. So each report counts the copies again, and lets acceptors delete only what those copies hold.
+
+A non-member's report expires, so a non-member repeats its report while the log grows.
 
 Before release 5, the log carried the calls of a replicated class (*old calls*). Another version of the class would
 compute different results for them. The slots with those calls are therefore deleted right after the class is converted,
@@ -26,21 +28,22 @@ from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer,
 from redpaxos.paxos.hooks import Observing
 from redpaxos.paxos.messages.local import Begin, Executed, Expired
 from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
+from redpaxos.paxos.messages.wire import AskChosen
 from redpaxos.paxos.releases import STANDALONE_TRUNCATION_RELEASE
+from redpaxos.paxos.replica.copies import Copies
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Truncated
 
-TruncationMessage = Begin | Executed | SnapshotSaved | NoReplica | Expired
+TruncationMessage = Begin | Executed | SnapshotSaved | NoReplica | AskChosen | Expired
 
 OBSOLETE = "truncate obsolete slots"
 # The retry delay doubles, because too few nodes may be up for a long time.
 _FIRST_PAUSE_SECONDS = 0.1
 _LONGEST_PAUSE_SECONDS = 10.0
 
-# The minimum interval between a non-member's repeated reports, and how long such a report is valid.
+# The minimum interval between a non-member's repeated reports.
 _REPEAT_MILLISECONDS = 1000
-_FRESH_MILLISECONDS = 3000
 
 _MAX_POSITIONS = 4
 """At most this many positions are truncated in one step, which limits the size of each deletion in the store."""
@@ -61,24 +64,17 @@ class Truncation(Observing):
         self._snapshots = replica.snapshots
         # The delay of the timer for obsolete slots; 0 while the timer is not running.
         self._pause_seconds = 0.0
-        quorum = context.quorum
-        self._members = quorum.members
-        # The members that have reported that they have no replica.
-        self._without_replica: set[str] = set()
-        # The number of other nodes that must have a snapshot of a slot before it is deleted: as many as may be lost
-        # while the larger kind of quorum remains, and at least one.
-        self._needed_snapshots = max(1, len(quorum.members) - max(quorum.prepare_count, quorum.accept_count))
+        self._members = context.quorum.members
+        self._copy_count = context.quorum.copy_count
+        self._copies = Copies(context)
+        self._is_in_memory = context.is_in_memory
         self._kept_bytes = context.settings.kept_log_bytes
         # The replica's last position when truncation was last considered.
         self._last_position = replica.snapshots.log_positions[-1]
         self._truncated_slot = store_reader.truncated(replica.group)
         # The last report that this node sent. If it is lost, the next one supersedes it.
-        self._last_sent = SnapshotSaved(0, 0)
+        self._last_sent: SnapshotSaved | None = None
         self._sent_at_milliseconds = context.time.milliseconds
-        # The slot of the snapshot that each other node has on disk.
-        self._saved_slots: dict[str, int] = {}
-        # The time of each non-member's last report.
-        self._reported_at_milliseconds: dict[str, int] = {}
         # Whether this role may skip slots (paxos/role_group.py). This is False after a step that truncated
         # _MAX_POSITIONS, because more may remain, and one step for many slots would fall behind.
         self.is_idle = True
@@ -93,8 +89,11 @@ class Truncation(Observing):
         if isinstance(message, SnapshotSaved):
             return self._record_report(source, message)
         if isinstance(message, NoReplica):
-            self._without_replica.add(source)
+            self._copies.note_no_replica(source, message)
             return NOTHING
+        if isinstance(message, AskChosen):
+            # The requester must know that it is not a complete copy until it has these slots (completeness.py).
+            return sending(source, self._report()) if message.first_slot < self._truncated_slot else NOTHING
         if isinstance(message, Expired):
             return self._truncate_obsolete() if message.timer == OBSOLETE else NOTHING
         effects = NOTHING
@@ -115,7 +114,7 @@ class Truncation(Observing):
 
     def _repeat_report(self) -> Effects:
         """Truncate if possible, and report the snapshot even if nothing has changed."""
-        self._last_sent = SnapshotSaved(0, 0)
+        self._last_sent = None
         return self._truncate()
 
     def _record_report(self, source: str, message: SnapshotSaved) -> Effects:
@@ -123,20 +122,16 @@ class Truncation(Observing):
 
         If that node still has obsolete slots and this node has stopped reporting, reply with this node's report.
         """
-        self._without_replica.discard(source)
+        self._copies.note_snapshot(source, message)
         effects = NOTHING
-        if source != self._node:
-            self._saved_slots[source] = message.saved_slot
-            if source not in self._members:
-                self._reported_at_milliseconds[source] = self._time.milliseconds
-                # Truncate now, because the report may have expired by the next position.
-                effects = self._truncate() if self._counts_all() else NOTHING
+        is_other_non_member = source != self._node and source not in self._members
+        if is_other_non_member and self._copies.counts_non_members(self._needed_count):
+            # Truncate now, because the report may have expired by the next position.
+            effects = self._truncate()
         # The sender still has obsolete slots, and is waiting for snapshot reports. This node has truncated those slots,
         # so its timer has stopped and it would not report again.
-        is_awaited = message.truncated_end < self._obsolete_end <= self._truncated_slot
-        if not is_awaited:
-            return effects
-        return effects + sending(source, SnapshotSaved(self._snapshots.durable_slot, self._truncated_slot))
+        is_awaited = message.log_start < self._obsolete_end <= self._truncated_slot
+        return effects + sending(source, self._report()) if is_awaited else effects
 
     def _truncate_obsolete(self) -> Effects:
         """Save a snapshot that covers the obsolete slots, and truncate them once enough nodes have such a snapshot."""
@@ -160,29 +155,26 @@ class Truncation(Observing):
         self._pause_seconds = pause_seconds
         return Effects(timers=(StartTimer(OBSOLETE, pause_seconds),))
 
+    @property
+    def _needed_count(self) -> int:
+        """The number of copies that a slot needs before it is truncated."""
+        # Before this release, even the replica of a cluster with one member waited for a second copy.
+        if self._copy_count == 1 and self._replica.executor.release < STANDALONE_TRUNCATION_RELEASE:
+            return 2
+        return self._copy_count
+
     def _shared_slot(self) -> int:
-        """Return the slot up to which enough other nodes have a snapshot."""
-        # A single-member cluster cannot survive a lost disk anyway, so the node relies on its own snapshot.
-        if len(self._members) == 1 and self._replica.executor.release >= STANDALONE_TRUNCATION_RELEASE:
-            return self._snapshots.durable_slot
-        self._forget_old_reports()
-        counts_all = self._counts_all()
-        saved = sorted(slot for node, slot in self._saved_slots.items() if counts_all or node in self._members)
-        return saved[-self._needed_snapshots] if len(saved) >= self._needed_snapshots else 0
+        """Return the slot up to which enough replicas have a snapshot."""
+        find_end = self._copies.end_anywhere if self._copies.is_volatile else self._copies.end_on_disks
+        return find_end(self._snapshots.durable_slot, self._needed_count)
 
-    def _counts_all(self) -> bool:
-        """Return whether the snapshots of non-members count."""
-        # Non-members may leave at any time, so a member relies only on members if enough of them have a replica.
-        replica_count = len(self._members - self._without_replica)
-        lacks_replicas = bool(self._without_replica) and replica_count <= self._needed_snapshots
-        return self._node not in self._members or lacks_replicas
-
-    def _forget_old_reports(self) -> None:
-        """Discard the expired reports of non-members, because those nodes may have left."""
-        for node, reported_at in list(self._reported_at_milliseconds.items()):
-            if self._time.milliseconds > reported_at + _FRESH_MILLISECONDS:
-                del self._reported_at_milliseconds[node]
-                del self._saved_slots[node]
+    def _report(self) -> SnapshotSaved:
+        """Return the report of this node's snapshot, and of the slots whose votes may be deleted."""
+        own_slot = self._snapshots.durable_slot
+        deletable_end = min(self._truncated_slot, self._copies.end_on_disks(own_slot, self._needed_count))
+        if self._is_in_memory:
+            return SnapshotSaved(0, deletable_end, self._truncated_slot, memory_slot=own_slot)
+        return SnapshotSaved(own_slot, deletable_end, self._truncated_slot)
 
     def _truncate(self) -> Effects:
         """Truncate the log as far as possible, and report this node's snapshot to the other nodes."""
@@ -208,9 +200,9 @@ class Truncation(Observing):
         is_shorter = slot > self._truncated_slot
         self._truncated_slot = slot
         former = self._last_sent
-        self._last_sent = SnapshotSaved(self._snapshots.durable_slot, slot)
+        self._last_sent = self._report()
         # Neither the snapshot nor the truncation has advanced, so there is nothing to write or report.
-        if former == self._last_sent:
+        if former == self._last_sent or not (self._snapshots.durable_slot or slot):
             return NOTHING
         self._sent_at_milliseconds = self._time.milliseconds
         return Effects(

@@ -86,6 +86,8 @@ class Health:
         # finished long ago.
         most_advanced = max(reports, key=lambda report: report.slots or 0, default=Report(""))
         self.end_slot = most_advanced.slots or 0
+        # Some acceptor has deleted its votes for the slots below this one.
+        self._deleted_end = max((report.deleted_slots for report in reports), default=0)
         self.is_half_restored = bool(most_advanced.is_half_restored)
         self._acceptors = [report for report in reports if "acceptor" in report.answers and report.node in self.members]
         self._needed_count = len(self.members) // 2 + 1
@@ -267,7 +269,7 @@ class Health:
 
         The node's own report suffices, and other reports can only add reasons. A node needs neither a leader nor other
         members to be ready, because a deployment might start the other members only after this node is ready. However,
-        a node is not ready if the cluster is working without it.
+        a node is not ready if the cluster is working without it, or if it lacks slots whose votes are deleted.
         """
         own = self.nodes[name]
         refusing = [report for report in self.reports if report is not own and name in report.refused_members]
@@ -286,7 +288,10 @@ class Health:
         # Without a leader, the nodes that it could catch up from may still be waiting to be started.
         nobody_leads = own.leader == "" and not self.leader
         is_leaderless = nobody_leads and own.up_seconds >= _LISTEN_SECONDS
-        reason = "" if is_leaderless else self._why_behind(own)
+        # A member without state that has heard from no other node has nothing to wait for. In any other case, a rollout
+        # that continued past an incomplete replica could replace the last copy.
+        is_alone = own.node in self.members and not own.required_slots and not self._deleted_end
+        reason = "" if is_leaderless and (is_alone or not self.why_incomplete(own)) else self._why_behind(own)
         if reason:
             return reason
         return "" if own.leader else self._why_leaderless(own)
@@ -296,10 +301,19 @@ class Health:
         # At bootstrap (number 0) all acceptors await admission, and none is behind the others.
         if own.awaits_admission and own.membership.number:
             return "it is a new member, and is fetching the other members' votes"
+        behind = self.slots_behind(own) or 0
+        if behind > _BEHIND_SLOTS and not own.lacks_state:
+            return f"it is {behind} slots behind"
+        return self.why_incomplete(own)
+
+    def why_incomplete(self, own: Report) -> str:
+        """Return why a node's replica depends on other replicas. Return an empty string if it is complete or absent."""
         if own.lacks_state:
             return "it is missing its state, and is fetching it from the other nodes"
-        behind = self.slots_behind(own) or 0
-        return f"it is {behind} slots behind" if behind > _BEHIND_SLOTS else ""
+        if own.slots is None or not (own.required_slots or own.slots < self._deleted_end):
+            return ""
+        required_count = max(own.required_slots, self._deleted_end)
+        return f"it is not a complete copy yet: it has {own.slots} of the {required_count} slots that it needs"
 
     def _why_leaderless(self, own: Report) -> str:
         """Return why a node that knows no leader is not ready.

@@ -1,19 +1,77 @@
-"""Warn when acceptors have deleted old votes, and too few running nodes still hold the chosen values."""
+"""Count the complete copies of the log, and warn if there are too few.
+
+A complete copy is a proposer or learner that keeps its data on disk, has the replicated state, and has every slot whose
+votes are deleted. paxos/replica/copies.py applies the same rule before any vote is deleted.
+"""
 
 from redpaxos.admin.health import Health, NodeWarning
+from redpaxos.paxos.quorum import majority
+from redpaxos.paxos.releases import MEDIUM_RELEASE
+
+_ADVICE = "start a proposer or learner with a data directory, and wait until it is ready"
+
+
+def complete_copies(health: Health) -> list[str]:
+    """Return the responding nodes that hold a complete copy."""
+    return [
+        report.node
+        for report in health.reports
+        if report.has_state and not report.runs_in_memory and not health.why_incomplete(report)
+    ]
+
+
+def needed_copies(health: Health) -> int:
+    """Return how many copies must exist before an acceptor deletes a vote, or 0 if no node responds."""
+    return majority(health.members).copy_count if health.members else 0
+
+
+def copies_line(health: Health) -> str:
+    """Describe the complete copies in one line."""
+    copies = complete_copies(health)
+    names = f" ({', '.join(copies)})" if copies else ""
+    return f"complete copies on disk: {len(copies)}{names}, of {needed_copies(health)} needed"
 
 
 def replica_warnings(health: Health) -> list[NodeWarning]:
     """Return at most one warning. `health` needs the reports of all nodes, including non-members."""
-    relying = [report.node for report in health.reports if report.relies_on_replicas]
-    member_count = len(health.members)
-    # The same number that paxos/replica/truncation.py waits for.
-    needed_count = 1 if member_count == 1 else max(1, (member_count - 1) // 2) + 1
-    replicas = [report.node for report in health.reports if report.has_state]
-    if not relying or len(replicas) >= needed_count:
+    acceptors = [report for report in health.reports if report.actors == ("acceptor",) and not report.runs_in_memory]
+    if not acceptors:
         return []
-    text = (
-        f"it has deleted old votes, and only {len(replicas)} of the {needed_count} needed nodes with that data are "
-        f"running ({', '.join(replicas) or 'none'}): start a proposer or learner on a lasting disk"
+    copies = complete_copies(health)
+    needed_count = needed_copies(health)
+    if len(copies) >= needed_count:
+        reason = _why_upgrade_is_needed(health, copies) if acceptors[0].release >= MEDIUM_RELEASE else ""
+    elif relying := [report.node for report in acceptors if report.relies_on_replicas]:
+        return [NodeWarning(relying[0], "replicas_few", f"it has deleted old votes, and {_shortage(health)}")]
+    else:
+        reason = _shortage(health)
+    has_votes = health.end_slot or any(report.chosen_through for report in acceptors)
+    if not reason or not has_votes:
+        return []
+    return [
+        NodeWarning(acceptors[0].node, "votes_kept", f"the acceptors keep all votes, so their disks grow: {reason}")
+    ]
+
+
+def _shortage(health: Health) -> str:
+    """Describe the copies that exist, the replicas that do not count, and the remedy."""
+    copies = complete_copies(health)
+    others = [report for report in health.reports if report.has_state is not None and report.node not in copies]
+    notes = [f"; {report.node} {'runs in memory' if report.runs_in_memory else 'is catching up'}" for report in others]
+    return (
+        f"only {len(copies)} of the {needed_copies(health)} needed complete copies are running "
+        f"({', '.join(copies) or 'none'}){''.join(notes)}; {_ADVICE}"
     )
-    return [NodeWarning(relying[0], "replicas_few", text)]
+
+
+def _why_upgrade_is_needed(health: Health, copies: list[str]) -> str:
+    """Name the older nodes that prevent the deletion of votes, or return an empty string."""
+    old = {report.node for report in health.reports if report.release < MEDIUM_RELEASE}
+    uncounted = old.intersection(copies).difference(health.members)
+    blocking = old & {health.leader}
+    if len(copies) - len(uncounted) < needed_copies(health):
+        blocking |= uncounted
+    if not blocking:
+        return ""
+    names = ", ".join(sorted(blocking))
+    return f"nodes before 0.{MEDIUM_RELEASE} do not distinguish copies on disk from those in memory; upgrade {names}"

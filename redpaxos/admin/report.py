@@ -13,6 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from redpaxos.paxos.members import Membership
+from redpaxos.paxos.releases import MEDIUM_RELEASE
 from redpaxos.support.text import printable
 
 RawReport = dict[str, Any]
@@ -155,11 +156,15 @@ class Report(Struct, frozen=True):
     """The ballot that the acceptor has promised for the log, as `[round, node]`."""
     chosen_through: int | None = None
     """The acceptor knows that all slots below this one are chosen."""
+    deleted_slots: int = 0
+    """The acceptor has deleted its votes for the slots below this one. It is absent if there are none."""
 
     slots: int | None = None
     """The number of slots that the learner has learned."""
     known_end: int = 0
     """The number of slots known to be chosen. If it stays above `slots`, the learner cannot catch up."""
+    required_slots: int = 0
+    """The learner needs this many slots, and their state, to be a complete copy. It is absent once it has them."""
     revision: int | None = None
     """The last revision that the learner has executed."""
     first_revision: int | None = None
@@ -222,6 +227,8 @@ class Report(Struct, frozen=True):
     """The cgroup memory limit. It is present only during a `memory_low` warning."""
     memory_used_bytes: int = 0
     """The memory counted against that limit, also only during the warning."""
+    is_in_memory: bool = False
+    """Whether the node keeps its data only in memory. It is absent if false."""
     disk_bytes: int | None = None
     """The size of the disk that holds the data directory."""
     disk_free_bytes: int | None = None
@@ -260,6 +267,12 @@ class Report(Struct, frozen=True):
     def lacks_state(self) -> bool:
         """Whether the node has a replica that is fetching its state from the others."""
         return self.has_state is False
+
+    @property
+    def runs_in_memory(self) -> bool:
+        """Whether the node's data is lost when its process ends."""
+        # An older node does not say so, but it reports the size of its disk if it has one.
+        return self.is_in_memory if self.release >= MEDIUM_RELEASE else self.disk_bytes is None
 
     @property
     def silent_actors(self) -> list[str]:

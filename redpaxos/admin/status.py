@@ -35,6 +35,10 @@ class ClusterStatus(TypedDict):
     """The reason for each member that is not participating."""
     not_ready: dict[str, str]
     """The reason for each node that responds but is not ready."""
+    complete_copies: int
+    """How many responding nodes have, on disk, the state and all slots whose votes are deleted."""
+    needed_copies: int
+    """How many complete copies must exist before the acceptors delete votes."""
     warnings: list[dict[str, str]]
     """The early warnings, each with `node`, `kind` and `text`."""
     advice: str

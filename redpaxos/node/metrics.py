@@ -11,6 +11,7 @@ from redpaxos.actors.metering.latency import LATENCY_BUCKETS, SAMPLE_MILLISECOND
 from redpaxos.actors.metering.meter import KINDS, REASONS
 from redpaxos.actors.storage.files import SYNC_BUCKETS
 from redpaxos.admin.health import WARNING_KINDS, Health
+from redpaxos.admin.replicas import complete_copies, needed_copies
 from redpaxos.admin.report import Report
 from redpaxos.node.memory_limit import nearest_limit
 from redpaxos.node.monitor import ActorStalledError, Monitor
@@ -40,6 +41,9 @@ METRICS = {
     "members": ("gauge", "", "Cluster members known to this node."),
     "admitted": ("gauge", "", "1 if this node's acceptor may vote, 0 while the node starts or waits to join."),
     "has_state": ("gauge", "", "1 if this node has the replicated state, 0 while it downloads it."),
+    "complete_copies": ("gauge", "", "1 if this node is a complete copy on disk. The sum is the cluster's number."),
+    "needed_copies": ("gauge", "", "Complete copies that must exist before the acceptors delete votes."),
+    "deleted_slots": ("gauge", "", "Slots whose votes this node's acceptor has deleted."),
     "half_restored": ("gauge", "", "1 if a restore has started but not finished."),
     "state_bytes": ("gauge", "", "Size of the keys and replicated classes, as counted for the quota."),
     "quota_bytes": ("gauge", "", "The cluster's quota, or 0 if it has none."),
@@ -128,6 +132,9 @@ def _plain(health: Health, report: Report) -> Iterator[tuple[str, float | None]]
     yield "members", len(report.members)
     yield "admitted", report.admitted
     yield "has_state", report.has_state
+    yield "needed_copies", needed_copies(health)
+    yield "deleted_slots", report.deleted_slots if "acceptor" in report.answers else None
+    yield "complete_copies", len(complete_copies(health))
     yield "half_restored", report.is_half_restored
     yield "state_bytes", report.state_bytes
     yield "quota_bytes", report.quota_bytes

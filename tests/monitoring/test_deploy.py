@@ -157,6 +157,9 @@ def test_prometheus_accepts_the_alerts_and_the_queries_of_the_dashboard(tmp_path
         ({"damaged_rows": 1}, ["StoreDamaged"]),
         ({"repaired_rows_total": "0 0 1"}, ["StoreRepaired"]),
         ({"repaired_rows_total": 1}, ["StoreRepaired"]),
+        ({"complete_copies": 2, "needed_copies": 2, "deleted_slots": 9, "release": 8}, []),
+        ({"complete_copies": 1, "needed_copies": 2, "deleted_slots": 9, "release": 8}, ["CopiesFew"]),
+        ({"complete_copies": 1, "needed_copies": 2, "deleted_slots": 0, "release": 8}, ["VotesKept"]),
     ],
     ids=[
         "well",
@@ -171,6 +174,9 @@ def test_prometheus_accepts_the_alerts_and_the_queries_of_the_dashboard(tmp_path
         "damaged",
         "repaired",
         "repaired before the first scrape",
+        "enough copies",
+        "few copies",
+        "votes kept",
     ],
 )
 def test_the_alerts_fire_for_the_problems_that_the_health_check_reports(tmp_path, third, alerts):

@@ -51,6 +51,9 @@ def test_the_check_of_a_node_is_as_old_as_that_of_its_slower_actor():
     ("has_deleted", "has_state", "kinds"), [(True, False, ["replicas_few"]), (True, True, []), (False, False, [])]
 )
 def test_too_few_copies_of_deleted_votes_are_a_warning(has_deleted, has_state, kinds):
-    acceptors = [answer(name, relies_on_replicas=has_deleted) for name in MEMBERS]
-    replicas = [answer("p1", "proposer", has_state=True), answer("l1", "learner", has_state=has_state)]
+    acceptors = [answer(name, release=8, relies_on_replicas=has_deleted) for name in MEMBERS]
+    replicas = [
+        answer("p1", "proposer", release=8, has_state=True),
+        answer("l1", "learner", release=8, has_state=has_state),
+    ]
     assert [warning.kind for warning in replica_warnings(Health(acceptors + replicas))] == kinds

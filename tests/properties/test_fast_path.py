@@ -523,7 +523,7 @@ def test_an_acceptor_with_its_fast_path_does_what_one_without_does():
                 (ballot.node, EVERYONE, Heartbeat(ballot, earlier)),
                 ("n3", ACCEPTORS, Probe(slot)),
                 ("n3", ACCEPTORS, AskVotes(earlier, slot)),
-                ("n1", EVERYONE, SnapshotSaved(slot, slot)),
+                ("n1", EVERYONE, SnapshotSaved(slot, slot, slot)),
             ]
             for _, _, answer in pair.offer(*chance.choice(usual * 5 + unusual)):
                 counts[type(answer).__name__] += 1

@@ -21,6 +21,7 @@ from redpaxos.paxos.membership.state_transfer import StateSource
 from redpaxos.paxos.messages.local import Begin, Deposed, FindDecision, Following, Message, Undecided
 from redpaxos.paxos.published.channels import JsonAnnouncer
 from redpaxos.paxos.replica.compaction import Compaction
+from redpaxos.paxos.replica.completeness import Completeness
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
 from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.replica.replica import Replica
@@ -159,6 +160,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         StateCheck,
         SnapshotCheck,
         Truncation,
+        Completeness,
         ClusterUpgrade,
         Purge,
         BackupHandler,
@@ -181,6 +183,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         StateCheck,
         SnapshotCheck,
         Truncation,
+        Completeness,
         ClusterUpgrade,
         Purge,
         BackupHandler,

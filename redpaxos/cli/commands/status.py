@@ -83,7 +83,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
     from redpaxos.admin.health import Health
     from redpaxos.admin.members.waiting import waiting_stores, waiting_warnings
     from redpaxos.admin.quota import usage_in
-    from redpaxos.admin.replicas import replica_warnings
+    from redpaxos.admin.replicas import complete_copies, copies_line, needed_copies, replica_warnings
 
     with cluster.connect() as client:
         health = Health(client.status(timeout=timeout))
@@ -108,6 +108,8 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             "silent": [name for name in health.members if name not in health.nodes],
             "missing": health.missing(waiting),
             "not_ready": {name: why for name in health.nodes if (why := health.why_not_ready(name))},
+            "complete_copies": len(complete_copies(health)),
+            "needed_copies": needed_copies(health),
             "warnings": [warning._asdict() for warning in health.early_warnings() + of_cluster],
             "advice": advice,
             "release": health.release if health.has_begun else None,
@@ -121,6 +123,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             print_line(f"cluster id: {health.cluster_id}")
         if usage := usage_in(health.reports):
             print_line(usage.line)
+        print_line(copies_line(health))
         print_line("versions: " + ", ".join(f"{report.node} has 0.{report.release}" for report in health.reports))
         print_line(health.release_line())
         for line in health.absences(waiting):

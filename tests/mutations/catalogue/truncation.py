@@ -53,15 +53,15 @@ MUTANTS = (
     ),
     Mutant(
         "a member relies on a visiting learner though another member has a replica",
-        "Truncation._counts_all",
-        "replica_count <= self._needed_snapshots",
+        "Copies.counts_non_members",
+        "len(self._members - unable) < needed_count",
         "True",
         _KNOWN,
         _TRUNCATION + "test_a_member_relies_on_other_nodes_only_while_too_few_members_have_a_replica",
     ),
     Mutant(
         "a node relies on the snapshot of a learner that has gone",
-        "Truncation._shared_slot",
+        "Copies._counted_reports",
         "self._forget_old_reports()",
         "pass",
         _KNOWN,
@@ -118,7 +118,7 @@ MUTANTS = (
     Mutant(
         "a snapshot is ahead of its log",
         "LearnerCycle.save",
-        "self._wiring.storage.write((), sync=True)",
+        "self._sync_log()",
         "pass",
         _KNOWN,
         "tests/actors/test_saving.py::test_the_log_is_synced_before_a_snapshot_is_complete",

@@ -1,6 +1,7 @@
 """An acceptor without a replica drops the votes that the leader has truncated, and learners find the slots anyway."""
 
 import pytest
+from msgspec.structs import replace
 
 from redpaxos.paxos.assembly import assemble_acceptor
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
@@ -11,15 +12,19 @@ from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.messages.wire import Accept, AskChosen, Prepare
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, context, empty_store, end_cycle
 
+ON_DISKS = SnapshotSaved(3, 2, 2)
 
-def acceptor_after_report(source: str, release: int = 7, *, has_replica: bool = False):
+
+def acceptor_after_report(
+    source: str, release: int = 7, *, has_replica: bool = False, report=ON_DISKS, is_in_memory=False
+):
     """Return an acceptor that voted in three slots and was notified that two are truncated, and its voted slots."""
-    node, store = context("a1"), empty_store("a1")
+    node, store = replace(context("a1"), is_in_memory=is_in_memory), empty_store("a1")
     node.releases.turn_to(release)
     roles = assemble_acceptor(node, LOG, store, has_replica=has_replica)
     for slot in range(3):
         end_cycle(store, roles, roles.handle("p1", Accept(FIRST, slot, batch(BLUE), slot)))
-    end_cycle(store, roles, roles.handle(source, SnapshotSaved(3, 2)))
+    end_cycle(store, roles, roles.handle(source, report))
     return roles, [vote.slot for vote in store.votes(LOG, 0, 9, 1000)]
 
 
@@ -44,3 +49,15 @@ def test_a_proposer_that_is_refused_for_dropped_votes_asks_all_learners():
 def test_it_notifies_members_that_it_will_have_no_snapshot():
     roles, _ = acceptor_after_report("p1")
     assert roles.handle("a2", SnapshotSaved(3, 0)).send == (Send("a2", NoReplica()),)
+
+
+@pytest.mark.parametrize(("source", "has_replica"), [("p1", False), ("a1", True)])
+@pytest.mark.parametrize("report", [SnapshotSaved(0, 0, 2, 3), SnapshotSaved(3, 2)], ids=["in memory", "older release"])
+def test_only_an_acceptor_in_memory_follows_a_truncation_that_may_rely_on_memory(source, has_replica, report):
+    assert acceptor_after_report(source, has_replica=has_replica, report=report)[1] == [0, 1, 2]
+    assert acceptor_after_report(source, has_replica=has_replica, report=report, is_in_memory=True)[1] == [2]
+
+
+def test_an_acceptor_in_memory_says_so_to_every_replica():
+    roles, _ = acceptor_after_report("p1", is_in_memory=True)
+    assert roles.handle("l1", ON_DISKS).send == (Send("l1", NoReplica(is_in_memory=True)),)

@@ -3,10 +3,14 @@
 from types import SimpleNamespace
 from typing import cast
 
+import pytest
+from msgspec.structs import replace
+
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Executed, Expired
 from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
+from redpaxos.paxos.messages.wire import AskChosen
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.truncation import OBSOLETE, Truncation
 from redpaxos.paxos.settings import Settings
@@ -20,7 +24,9 @@ SLOT_BYTES = 1000
 class Node:
     """A replica that executes slots of one size, and its truncation."""
 
-    def __init__(self, *, begins_at: int = 0, kept_slots: int = 0, members: int = 3, name: str = "a1") -> None:
+    def __init__(
+        self, *, begins_at: int = 0, kept_slots: int = 0, members: int = 3, name: str = "a1", is_in_memory: bool = False
+    ) -> None:
         self.snapshots = SimpleNamespace(
             durable_slot=begins_at, executed_bytes=0, saved_bytes=0, log_positions=[LogPosition(begins_at)]
         )
@@ -31,13 +37,13 @@ class Node:
         names = tuple(f"a{number}" for number in range(1, members + 1))
         store_reader = empty_store("a1")
         store_reader.write([Truncated(LOG, begins_at)], sync=True)
-        node_context = context(name, names, settings)
+        node_context = replace(context(name, names, settings), is_in_memory=is_in_memory)
         self.time = node_context.time
         self.truncation = Truncation(node_context, store_reader, cast("Replica", self.state))
 
     def report(self, source: str, saved_slot: int) -> None:
         """Another node reports a snapshot of this slot."""
-        assert self.truncation.handle(source, SnapshotSaved(saved_slot, 0)) is NOTHING
+        assert self.truncation.handle(source, SnapshotSaved(saved_slot, 0, 0)) is NOTHING
 
     def execute(self, count: int = 1, *, saves: bool = True) -> list[Effects]:
         """Execute slots, and return the truncation effects after each.
@@ -57,12 +63,12 @@ class Node:
 
 def truncates(saved_slot: int, slot: int) -> Effects:
     """Return the effects that truncate the log below this slot."""
-    return Effects(persist=(Truncated(LOG, slot),), send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot)),))
+    return Effects(persist=(Truncated(LOG, slot),), send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot, slot)),))
 
 
 def reports(saved_slot: int, slot: int) -> Effects:
     """Return the effects that report this node's snapshot to the others."""
-    return Effects(send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot)),))
+    return Effects(send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot, slot)),))
 
 
 def test_slots_in_snapshots_on_this_node_and_another_are_truncated() -> None:
@@ -158,8 +164,8 @@ def test_old_calls_of_a_class_are_truncated_in_a_quiet_cluster_as_soon_as_enough
     node.report("a2", 14)
     assert retry() == truncates(14, 8) + Effects(timers=(StartTimer(OBSOLETE, 0.1),))
     assert retry() == truncates(14, 13)
-    assert node.truncation.handle("a3", SnapshotSaved(14, 0)).send == (Send("a3", SnapshotSaved(14, 13)),)
-    assert node.truncation.handle("a3", SnapshotSaved(14, 13)) is NOTHING
+    assert node.truncation.handle("a3", SnapshotSaved(14, 0, 0)).send == (Send("a3", SnapshotSaved(14, 13, 13)),)
+    assert node.truncation.handle("a3", SnapshotSaved(14, 13, 13)) is NOTHING
 
 
 def test_slots_before_a_compaction_are_truncated_immediately_and_a_single_learner_stops_reporting():
@@ -217,7 +223,7 @@ def test_a_slow_log_is_truncated_when_enough_learners_have_just_reported() -> No
     node.time.milliseconds += 60_000
     node.execute(3)
     node.report("l2", 9)
-    assert node.truncation.handle("l1", SnapshotSaved(9, 0)) == truncates(2, 2)
+    assert node.truncation.handle("l1", SnapshotSaved(9, 0, 0)) == truncates(2, 2)
 
 
 def test_a_non_member_repeats_its_report_while_the_log_grows() -> None:
@@ -226,3 +232,69 @@ def test_a_non_member_repeats_its_report_while_the_log_grows() -> None:
         assert node.execute(3)[-1] == reports(2, 0)
         node.time.milliseconds += 1000
         assert node.execute(2, saves=False) == [repeated, NOTHING]
+
+
+def in_memory(slot: int) -> SnapshotSaved:
+    """Return the report of a replica in memory that has a snapshot of this slot."""
+    return SnapshotSaved(0, 0, 0, memory_slot=slot)
+
+
+@pytest.mark.parametrize("name", ["a1", "p1"])
+@pytest.mark.parametrize("report", [in_memory(9), SnapshotSaved(9, 0)], ids=["in memory", "older release"])
+def test_a_learner_that_is_not_known_to_have_a_disk_is_no_copy(name, report):
+    node = Node(name=name)
+    for acceptor in ("a2", "a3"):
+        node.truncation.handle(acceptor, NoReplica())
+    node.truncation.handle("l1", report)
+    assert node.execute(3) == [NOTHING, reports(1, 0), reports(2, 0)]
+
+
+def test_a_member_of_an_older_release_is_a_copy():
+    node = Node()
+    node.truncation.handle("a2", SnapshotSaved(9, 0))
+    assert node.execute(2) == [NOTHING, truncates(1, 1)]
+
+
+@pytest.mark.parametrize(("members", "disks"), [(1, ["l1"]), (3, ["l1", "l2"]), (5, ["l1", "l2", "l3"])])
+def test_a_proposer_in_memory_does_not_count_itself(members, disks):
+    node = Node(name="p1", members=members, is_in_memory=True)
+    node.state.executor.release = 8
+    for learner in disks[1:]:
+        node.report(learner, 9)
+    assert node.execute(2) == [NOTHING, Effects(send=(Send(EVERYONE, in_memory(1)),))]
+    effects = node.truncation.handle(disks[0], SnapshotSaved(9, 0, 0))
+    assert effects == Effects(persist=(Truncated(LOG, 1),), send=(Send(EVERYONE, SnapshotSaved(0, 1, 1, 1)),))
+
+
+def test_a_member_in_memory_is_no_copy_so_learners_on_disk_count_instead():
+    node = Node()
+    node.truncation.handle("a2", in_memory(9))
+    node.truncation.handle("a3", NoReplica())
+    assert node.execute(2) == [NOTHING, reports(1, 0)]
+    assert node.truncation.handle("l1", SnapshotSaved(9, 0, 0)) == truncates(1, 1)
+
+
+def test_a_cluster_in_memory_truncates_its_logs_but_lets_no_acceptor_on_disk_delete_votes():
+    member = Node(is_in_memory=True)
+    member.truncation.handle("a2", in_memory(9))
+    proposer = Node(name="p1", is_in_memory=True)
+    proposer.truncation.handle("l1", in_memory(9))
+    proposer.truncation.handle("a1", NoReplica(is_in_memory=True))
+    assert not any(effects.persist for effects in proposer.execute(1))
+    proposer.truncation.handle("a2", NoReplica(is_in_memory=True))
+    member.execute(1)
+    for node in (member, proposer):
+        (effects,) = node.execute(1)
+        assert effects == Effects(persist=(Truncated(LOG, 1),), send=(Send(EVERYONE, SnapshotSaved(0, 0, 1, 1)),))
+
+
+def test_a_replica_that_began_with_a_truncated_log_counts_the_copies_before_acceptors_may_follow():
+    node = Node(name="p1", begins_at=5)
+    assert node.execute() == [Effects(send=(Send(EVERYONE, SnapshotSaved(5, 0, 5)),))]
+    assert node.truncation.handle("l1", SnapshotSaved(5, 0, 0)) == reports(5, 5)
+
+
+def test_a_replica_that_asks_for_truncated_slots_is_told_how_far_they_are_truncated():
+    node = Node(begins_at=5)
+    assert node.truncation.handle("l1", AskChosen(4)).send == (Send("l1", SnapshotSaved(5, 0, 5)),)
+    assert node.truncation.handle("l1", AskChosen(5)) is NOTHING

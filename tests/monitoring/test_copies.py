@@ -1,0 +1,65 @@
+"""Status counts only complete copies on disk, and an incomplete replica is not ready."""
+
+import pytest
+
+from redpaxos.admin.health import Health
+from redpaxos.admin.replicas import complete_copies, copies_line, replica_warnings
+from tests.monitoring.reports import MEMBERS, answer
+
+
+def cluster(*, deleted_slots=0, acceptors=None, proposer=None, learner=None):
+    """Return the health of three acceptors, a leader and a learner. The dictionaries override their reports."""
+    votes = {"release": 8, "deleted_slots": deleted_slots, "relies_on_replicas": bool(deleted_slots)}
+    replica = {"release": 8, "has_state": True, "slots": 100}
+    leading = {"phase": "leading", "leader": "p1"}
+    return Health(
+        [
+            *(answer(name, **votes | (acceptors or {})) for name in MEMBERS),
+            answer("p1", "proposer", **replica | leading | (proposer or {})),
+            answer("l1", "learner", **replica | (learner or {})),
+        ]
+    )
+
+
+def test_a_learner_that_has_all_deleted_slots_is_a_copy_even_if_it_lags():
+    health = cluster(deleted_slots=50, learner={"slots": 50})
+    assert copies_line(health) == "complete copies on disk: 2 (l1, p1), of 2 needed"
+    assert (health.why_unhealthy("l1"), replica_warnings(health)) == ("", [])
+
+
+@pytest.mark.parametrize("lack", [{"slots": 49}, {"required_slots": 101}, {"has_state": False}])
+def test_a_replica_that_lacks_a_deleted_slot_is_not_ready_and_is_no_copy(lack):
+    health = cluster(deleted_slots=50, learner=lack)
+    assert health.why_not_ready("l1")
+    assert health.why_unhealthy("l1")
+    assert complete_copies(health) == ["p1"]
+    (warning,) = replica_warnings(health)
+    assert (warning.kind, "l1 is catching up" in warning.text) == ("replicas_few", True)
+
+
+@pytest.mark.parametrize(
+    ("name", "lack"), [("p1", {"required_slots": 50}), ("n1", {"required_slots": 50}), ("p1", {"has_state": False})]
+)
+def test_an_incomplete_proposer_is_not_ready_even_without_a_leader(name, lack):
+    assert Health([answer(name, "proposer", leader="", slots=10, **lack)]).why_not_ready(name)
+
+
+@pytest.mark.parametrize("learner", [{"is_in_memory": True}, {"release": 7}])
+def test_status_says_that_the_disks_grow_because_a_replica_is_in_memory(learner):
+    (warning,) = replica_warnings(cluster(learner=learner))
+    assert warning.kind == "votes_kept"
+    assert (
+        "their disks grow: only 1 of the 2 needed complete copies are running (p1); l1 runs in memory" in warning.text
+    )
+
+
+@pytest.mark.parametrize(("role", "name"), [("proposer", "p1"), ("learner", "l1")])
+def test_status_names_the_older_node_for_which_votes_are_kept(role, name):
+    (warning,) = replica_warnings(cluster(**{role: {"release": 7, "disk_bytes": 1}}))
+    assert warning.text.endswith(f"upgrade {name}")
+
+
+def test_acceptors_in_memory_and_an_empty_log_get_no_warning():
+    in_memory = {"is_in_memory": True}
+    assert not replica_warnings(cluster(acceptors=in_memory, learner=in_memory))
+    assert not replica_warnings(cluster(proposer={"slots": 0}, learner=in_memory | {"slots": 0}))
