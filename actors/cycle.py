@@ -279,7 +279,6 @@ class Cycle:
         """
         items = self._wiring.mailbox.take(_CYCLE_MESSAGE_COUNT)
         self._wiring.context.time.milliseconds = self._wiring.clock()
-        self._wiring.context.time.unix_milliseconds = self._wiring.wall_clock()
         return items
 
     def _handle(self, items: Iterable[Item]) -> None:

@@ -96,7 +96,7 @@ class Appender:
                 stream, version = (own_runs[0].stream, own_runs[0].version) if own_runs else ("", 0)
                 value = command.values[0]
                 first = Entry(revision, slot, batch.ballot, command.id, value, command.count, time, stream, version)
-                new = (first, *_entries_after(first, command, own_runs)) if first.count > 1 else (first,)
+                new = (first, *_entries_after(first, command, own_runs)) if len(command.values) > 1 else (first,)
                 runs += own_runs
                 self._note_heads(slot, own_runs)
             if time != noted_time:
@@ -199,7 +199,7 @@ def _recognized(entries: tuple[Entry, ...], command: LogCommand) -> tuple[Entry,
 
 def _entries_after(first: Entry, append: Append, runs: list[Run]) -> Iterable[Entry]:
     """Return the entries of an append after its first. They carry neither the id nor the count."""
-    revisions = range(first.revision + 1, first.revision + first.count)
+    revisions = range(first.revision + 1, first.revision + len(append.values))
     origin = repeat(first.slot), repeat(first.ballot)
     columns: list[Iterable[Any]] = [revisions, *origin, repeat(""), append.values[1:], repeat(0), repeat(first.time)]
     if runs:

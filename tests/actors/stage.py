@@ -143,6 +143,7 @@ class Stage(Host):
             timers=self.timers,
             random=Random(1),
             clock=lambda: self.milliseconds,
+            wall_clock=lambda: self.milliseconds,
             mailbox=self.mailbox,
             host=self,
             former=former,

@@ -33,7 +33,7 @@ def test_every_envelope_round_trips(codec: Codec, envelope: Envelope) -> None:
 
 
 def test_the_strategies_cover_every_message_type() -> None:
-    assert len({kind.__struct_config__.tag for kind in get_args(WireMessage)}) == len(get_args(WireMessage)) == 76
+    assert len({kind.__struct_config__.tag for kind in get_args(WireMessage)}) == len(get_args(WireMessage)) == 78
 
 
 @pytest.mark.parametrize("codec", CODECS, ids=["unsigned", "signed"])
@@ -92,7 +92,7 @@ def test_an_envelope_of_another_cluster_is_never_accepted(envelope: Envelope, cl
 
 @given(batch=BATCHES)
 def test_every_batch_round_trips(batch: Batch) -> None:
-    assert decode_batch(encode_batch(batch.ballot, batch.actions, batch.timestamp)) == batch
+    assert decode_batch(encode_batch(batch.ballot, batch.actions, batch.timestamp, batch.time)) == batch
 
 
 @given(value=st.binary(max_size=60))

@@ -123,7 +123,7 @@ def test_an_older_store_gets_files_only_when_the_upgrade_is_finalized_and_does_n
     store = open_store(path)
     assert not id_files(path)
     may_write, write = threading.Event(), IdFile.write
-    with patch.object(IdFile, "write", lambda *arguments: may_write.wait() and write(*arguments)):
+    with patch.object(IdFile, "write", lambda *given, **named: may_write.wait() and write(*given, **named)):
         try:
             store.write(Releases().turn_to(ID_FILES_RELEASE), sync=True)
             store.write([learned(9, 9 * SLOT_ID_COUNT + 1, *names(9))], sync=True)

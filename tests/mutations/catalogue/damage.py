@@ -63,8 +63,8 @@ MUTANTS = (
     Mutant(
         "a repaired row gets other revisions",
         "Repair._take_learned",
-        "row.value, row.first_revision",
-        "row.value, row.first_revision + 1",
+        "row.first_revision, row.command_count",
+        "row.first_revision + 1, row.command_count",
         "every node serves the same entries",
         ROWS + "[running]",
         "damage: ",

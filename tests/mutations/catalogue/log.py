@@ -30,8 +30,8 @@ MUTANTS = (
     Mutant(
         "a replica overlooks commands behind an operation",
         "Appender.append",
-        "commands_in(batch)",
-        "commands_in(batch) if batch.actions[:1] == tuple(commands_in(batch)[:1]) else []",
+        "enumerate(batch.actions)",
+        "enumerate(batch.actions if batch.actions[:1] == tuple(commands[:1]) else ())",
         "PMMC 2: what is chosen is executed",
         REPLICA + "test_commands_after_other_actions_are_executed",
     ),

@@ -7,6 +7,7 @@ import pytest
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import JsonCommands, JsonRead
+from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.published.channels import parse_plain, parse_proposal, parse_request
 from redpaxos.paxos.releases import APPEND_RELEASE, REPLY_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command
@@ -66,7 +67,7 @@ def test_the_fields_are_refused_until_the_upgrade_is_finalized(field, release):
 
 
 def test_a_read_may_start_at_the_oldest_entry():
-    assert parse_request(b'{"read": 0, "reply": "me"}') == JsonRead(0, "me")
+    assert parse_request(b'{"read": 0, "reply": "me"}') == JsonRead(Selection(0), "me")
     assert parse_proposal(b'{"read": 0, "reply": "me"}') == (LOG, None)
 
 

@@ -7,6 +7,7 @@ import pytest
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import JsonRead
+from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.published.address import Address, address_of
 from redpaxos.paxos.published.channels import Proposal, malformed, parse_request
 from redpaxos.paxos.values import Command
@@ -20,7 +21,7 @@ PLAIN = Proposal(LOG, Command("", b"1"))
         *((b'{"value": 1, "%b": null}' % key, PLAIN) for key in (b"id", b"decree", b"reply", b"read")),
         (b'{"value": 1, "id": "x", "reply": "A_z.0-9"}', Proposal(LOG, Command("x", b"1"), "x", "A_z.0-9")),
         (b'{"decree": "d", "id": "x", "reply": "me"}', Proposal("decree:d", None, "x", "me")),
-        (b'{"read": 7, "reply": "me", "id": "x", "value": null}', JsonRead(7, "me", "x")),
+        (b'{"read": 7, "reply": "me", "id": "x", "value": null}', JsonRead(Selection(7), "me", "x")),
     ],
 )
 def test_a_form_that_older_nodes_refuse_is_taken_only_after_the_upgrade(payload, parsed):

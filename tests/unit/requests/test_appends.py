@@ -236,7 +236,7 @@ def test_a_revision_outside_any_list_is_its_own_start():
 def test_entries_that_another_replica_has_numbered_are_found_by_their_id():
     appender = Appender(LOG, empty_store())
     entries = (Entry(1, 0, FIRST, "a", b"1", 2), Entry(2, 0, FIRST, "", b"2"), Entry(3, 0, FIRST, "", b"3"))
-    appender.remember(entries)
+    appender.remember(0, entries, b"")
     assert appender.find(Command("a", b"1")) == entries[:2]
 
 

@@ -161,7 +161,7 @@ def test_a_proposal_that_was_executed_unnoticed_gets_its_reply_and_no_refusal():
         handler.handle("p1", state)
         publish(handler, RED)
         publish(handler, BLUE, reply="me")
-        appender.remember((BLUE_ENTRY, Entry(2, 0, FIRST, RED.id, RED.value)))
+        appender.remember(0, (BLUE_ENTRY, Entry(2, 0, FIRST, RED.id, RED.value)), b"")
         assert channels(sweeps(handler, 4)) == ["chosen", "reply:me"]
 
 
@@ -178,7 +178,7 @@ def test_an_expired_id_is_new_even_if_the_replica_still_holds_its_entry():
     store = with_blue_executed()
     store.write((Horizon(LOG, 1, 2, 2),), sync=False)
     appender = Appender(LOG, store)
-    appender.remember((BLUE_ENTRY,))
+    appender.remember(0, (BLUE_ENTRY,), b"")
     handler = CommandHandler(LOG, context(), store, appender)
     handler.handle("p1", Elected(FIRST, 0))
     assert publish(handler, BLUE).send_local == (Propose((BLUE,)),)

@@ -9,6 +9,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Deposed, Elected, Expired, JsonRead, Message
+from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.published.channels import chosen_text
 from redpaxos.paxos.replica.replica import Replica
@@ -32,7 +33,7 @@ from tests.unit.node_context import (
 NO_LEADER = {"read": 1, "reason": "unknown: no leader is confirmed by a quorum, try later"}
 OVERLOADED = {"read": 1, "reason": "unknown: overloaded, try later"}
 CLUSTER_ID = "0123456789abcdef"
-READ = JsonRead(1, "me")
+READ = JsonRead(Selection(1), "me")
 TIMER = Expired(NEXT_READ)
 
 
@@ -68,7 +69,7 @@ class Leader:
 
     def read(self, revision: int, request_id: str = "", limit: int = 0) -> Any:
         """Return the response to a read."""
-        assert self.cycle(TIMER) == self.cycle(JsonRead(revision, "me", request_id, limit)) == []
+        assert self.cycle(TIMER) == self.cycle(JsonRead(Selection(revision, limit), "me", request_id)) == []
         (answer,) = self.confirm()
         assert self.queries.is_idle
         return answer
@@ -124,7 +125,7 @@ def test_a_read_of_a_trimmed_revision_reports_the_start_of_the_log(first_revisio
 @pytest.mark.parametrize(("first_revision", "revisions"), [(2, [2]), (3, [])])
 def test_revision_0_is_the_oldest_entry_when_the_page_is_made(first_revision: int, revisions: list[int]) -> None:
     leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED))
-    assert leader.cycle(JsonRead(0, "me")) == []
+    assert leader.cycle(JsonRead(Selection(0), "me")) == []
     leader.cycle(Chosen(2, FIRST, encode_batch(FIRST, [Trim(first_revision, 1)])))
     (page,) = leader.confirm()
     assert [entry["revision"] for entry in page["entries"]] == revisions
@@ -207,7 +208,7 @@ def test_a_flood_yields_to_other_consumers_and_to_writes() -> None:
     leader.read(9)
     leader.read(9)
     polite_seconds = started(leader.effects)[NEXT_READ].after_seconds
-    for message in (*[JsonRead(9, "me")] * 60, JsonRead(9, "other", "polite"), TIMER):
+    for message in (*[JsonRead(Selection(9), "me")] * 60, JsonRead(Selection(9), "other", "polite"), TIMER):
         leader.cycle(message)
     leader.confirm()
     assert leader.cycle(TIMER)[0]["id"] == "polite"
@@ -221,5 +222,5 @@ def test_a_flood_yields_to_other_consumers_and_to_writes() -> None:
 def test_the_reads_of_many_consumers_are_bounded_together() -> None:
     leader = Leader()
     for number in range(1000):
-        assert leader.cycle(JsonRead(1, f"c{number}")) == []
+        assert leader.cycle(JsonRead(Selection(1), f"c{number}")) == []
     assert leader.cycle(READ) == [OVERLOADED]

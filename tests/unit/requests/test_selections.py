@@ -1,0 +1,187 @@
+"""Reads of one stream, and of the log with a prefix or a start time."""
+
+import pytest
+from msgspec.structs import replace
+
+from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.errors import InvariantViolation
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Chosen, Expired, JsonRead
+from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, Selection, TrimLog
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.requests import log_pages
+from redpaxos.paxos.requests.log_pages import CONTINUE, LogPageHandler
+from redpaxos.paxos.requests.selections import PageReader
+from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.values import Append, Command, DigestRequest, Part, Trim, Upgrade
+from tests.unit.node_context import FIRST, SETTINGS, empty_store, end_cycle, keep, started
+from tests.unit.requests import test_json_reads
+from tests.unit.requests.test_streams import NOON, StreamLeader, entries_of, to
+
+PLAIN = Command("", b"0")
+
+
+@pytest.fixture
+def leader():
+    """Return a log of four slots, a second apart. Stream a has the revisions 1, 3, 4, 5, 8 and 10."""
+    leader = StreamLeader()
+    both = Append("both", (b"1", b"5"), True, parts=(Part("ab", 1), Part("a", 1)))
+    for actions in [(to("a", 1), PLAIN), (to("a", 2, 3, 4, id="x"), to("b", 1)), (both,), (PLAIN, to("a", 6))]:
+        leader.write(*actions)
+        leader.context.time.unix_milliseconds += 1000
+    leader.write(DigestRequest())
+    return leader
+
+
+def read(node, *fields, limit_bytes=1 << 20, **named):
+    return PageReader(Selection(*fields, **named), limit_bytes, node.store).read()
+
+
+def revisions(page):
+    return [entry.revision for entry in page.entries]
+
+
+def test_every_page_of_a_stream_has_the_entries_of_the_log(leader):
+    own = [entry for entry in entries_of(leader) if entry.stream == "a"]
+    for start in range(9):
+        for limit in range(1, 8):
+            for is_backwards, rest in ((False, own[max(0, start - 1) :]), (True, own[: start or 6][::-1])):
+                page = read(leader, start, limit, "a", is_backwards)
+                assert page.entries == tuple(rest[:limit])
+                assert page.next_position == (rest[limit].version if rest[limit:] else 0)
+                assert (page.first_version, page.last_version, page.is_trimmed) == (1, 6, False)
+
+
+@pytest.mark.parametrize("is_backwards", [False, True])
+@pytest.mark.parametrize("start", [0, 1])
+def test_an_unknown_stream_is_empty(leader, start, is_backwards):
+    assert read(leader, start, 0, "A", is_backwards) == SelectedPage(0, (), 1, 11, 0, 1, 0)
+
+
+def test_a_trimmed_start_is_refused_and_0_is_the_oldest_kept_version(leader):
+    leader.receive(TrimLog(7, 4, False), "c")
+    for is_backwards in (False, True):
+        assert read(leader, 2, 0, "a", is_backwards) == SelectedPage(0, (), 4, 11, 0, 3, 6, is_trimmed=True)
+    assert revisions(read(leader, 0, 0, "a")) == revisions(read(leader, 3, 0, "a")) == [4, 5, 8, 10]
+    assert revisions(read(leader, 0, 0, "a", True)) == [10, 8, 5, 4]
+    leader.receive(TrimLog(7, 11, False), "c")
+    for is_backwards in (False, True):
+        assert read(leader, 0, 0, "a", is_backwards) == SelectedPage(0, (), 11, 11, 0, 7, 6)
+    assert (read(leader, 7, 0, "a").is_trimmed, read(leader, 7, 0, "a", True).is_trimmed) == (False, True)
+
+
+def test_a_prefix_selects_streams_and_its_page_says_how_far_it_has_scanned(leader):
+    assert read(leader, 1, prefix="a").entries == tuple(entry for entry in entries_of(leader) if "a" in entry.stream)
+    for fields, expected, next_revision in [
+        ({"position": 4, "prefix": "a", "limit": 1}, [4], 5),
+        ({"position": 4, "prefix": "a", "limit": 2}, [4, 5], 7),
+        ({"position": 0, "prefix": "ab"}, [7], 11),
+        ({"position": 1, "prefix": "c"}, [], 11),
+    ]:
+        page = read(leader, **fields)
+        assert (revisions(page), page.next_position) == (expected, next_revision)
+
+
+def test_a_page_ends_at_its_size_or_its_cost_even_if_it_is_empty():
+    leader = StreamLeader()
+    for _ in range(25):
+        leader.write(to("a", *range(1000)))
+    page = read(leader, 1, prefix="b")
+    assert not page.entries
+    assert 1 < page.next_position < page.end_revision
+    assert read(leader, 1, 5000, "a", limit_bytes=1).next_position == 1001
+
+
+def test_since_starts_at_the_first_entry_at_or_after_a_time(leader):
+    for since, start in [(1, 1), (NOON, 1), (NOON + 1, 3), (NOON + 1000, 3), (NOON + 3000, 9), (NOON + 3001, 11)]:
+        page = read(leader, 0, since=since)
+        assert (revisions(page), page.next_position) == (list(range(start, 11)), 11)
+    assert revisions(read(leader, 8, since=NOON + 1, prefix="a")) == [8, 10]
+    leader.receive(TrimLog(7, 5, False), "c")
+    assert revisions(read(leader, 0, 1, since=1)) == [5]
+
+
+@pytest.mark.parametrize("revision", [0, 10])
+def test_a_wrong_position_in_the_index_stops_the_node(leader, monkeypatch, revision):
+    monkeypatch.setattr(leader.store, "revision_of_version", lambda *_: revision)
+    with pytest.raises(InvariantViolation):
+        read(leader, 1, 1, "a")
+
+
+def test_a_published_read_of_a_stream_has_versions_in_place_of_revisions():
+    slots = [(Upgrade(8),), (to("a", 1, 2, 3),), (Trim(2, 1),)]
+    leader = test_json_reads.Leader(*[encode_batch(FIRST, actions, 0, NOON) for actions in slots])
+
+    def answer(version, limit):
+        leader.cycle(test_json_reads.TIMER)
+        leader.cycle(JsonRead(Selection(version, limit, "a"), "me"))
+        return leader.confirm()[0]
+
+    page = answer(0, 1)
+    assert [(each["stream"], each["version"], each["time"]) for each in page.pop("entries")] == [("a", 2, NOON)]
+    assert page == {"read": 0, "stream": "a", "first_version": 2, "next_version": 3, "last_version": 3}
+    assert "next_version" not in answer(3, 1)
+    reason = "version 1 is trimmed: the stream begins at version 2"
+    assert answer(1, 0) == {"read": 1, "reason": reason, "stream": "a", "first_version": 2, "last_version": 3}
+    assert answer(4, 0)["entries"] == []
+
+
+class Learner:
+    """A replica that serves clients, and whose store may lag behind it."""
+
+    def __init__(self):
+        self.store = empty_store()
+        self.replica = Replica(LOG, self.store)
+        self.roles = RoleGroup("a1", [self.replica, LogPageHandler(LOG, self.store, SETTINGS)])
+
+    def cycle(self, message):
+        """Handle a message, let the timer for deferred reads expire, and return the pages."""
+        effects = end_cycle(self.store, self.roles, self.roles.handle("c", message))
+        pages = [send.message for send in effects.send]
+        return pages + self.cycle(Expired(CONTINUE)) if CONTINUE in started(effects) else pages
+
+    def chosen(self, *actions):
+        return Chosen(self.replica.next_slot, FIRST, encode_batch(FIRST, actions))
+
+
+@pytest.mark.parametrize("selection", [Selection(2, stream="ab"), Selection(2, prefix="a")])
+def test_a_waiting_read_is_answered_only_by_an_entry_of_its_selection(selection):
+    learner = Learner()
+    learner.cycle(learner.chosen(to("ab", 1)))
+    assert revisions(*learner.cycle(ReadSelection(7, selection))) == []
+    for _ in range(2):
+        assert learner.cycle(ReadSelection(8, selection, waits=True)) == []
+    assert learner.cycle(learner.chosen(to("b", 1), PLAIN)) == []
+    (page,) = learner.cycle(learner.chosen(to("ab", 2)))
+    assert (page.number, revisions(page)) == (8, [4])
+
+
+def test_a_waiting_read_learns_how_far_the_log_has_no_match_and_of_a_trim():
+    learner = Learner()
+    learner.cycle(learner.chosen(Upgrade(8), to("b", 1, 2)))
+    request = ReadSelection(7, Selection(1, prefix="a"), waits=True)
+    assert learner.cycle(request) == [SelectedPage(7, (), 1, 3, 3)]
+    learner.cycle(learner.chosen(Trim(2, 1)))
+    assert learner.cycle(request) == [SelectedPage(7, (), 2, 3, is_trimmed=True)]
+
+
+def test_a_read_reflects_the_slots_that_are_executed_but_not_stored_yet():
+    learner = Learner()
+    first = learner.roles.handle("p1", learner.chosen(to("a", 1)))
+    assert not learner.roles.handle("c", ReadSelection(7, Selection(1, stream="a"))).send
+    assert not learner.roles.handle("c", ReadSelection(8, Selection(2, stream="a"), waits=True)).send
+    second = learner.roles.handle("p1", learner.chosen(to("a", 2)))
+    keep(learner.store, first)
+    assert [revisions(send.message) for send in learner.roles.handle("c", Expired(CONTINUE)).send] == [[1]]
+    keep(learner.store, second)
+    assert revisions(*learner.cycle(Expired(CONTINUE))) == [2]
+
+
+def test_the_oldest_waiting_read_is_evicted_and_a_decree_has_no_selections(monkeypatch):
+    monkeypatch.setattr(log_pages, "_WAITING_COUNT", 2)
+    learner = Learner()
+    request = ReadSelection(0, Selection(1, stream="a"), waits=True)
+    for number in range(3):
+        learner.cycle(replace(request, number=number))
+    assert [page.number for page in learner.cycle(learner.chosen(to("a", 1)))] == [1, 2]
+    assert not LogPageHandler("decree:a", learner.store, SETTINGS).handle("c", replace(request, waits=False)).send
