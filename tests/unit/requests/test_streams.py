@@ -6,10 +6,12 @@ from redpaxos.paxos.batch import chosen_slot, encode_batch, entries_from
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Following, Propose, Refusal, RefusalCause
 from redpaxos.paxos.messages.wire import Decided, OutcomeKind
-from redpaxos.paxos.notes import Run, decode_notes
+from redpaxos.paxos.notes import Run, decode_notes, encode_notes, has_runs
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import CommandHandler
+from redpaxos.paxos.storage.formats import release_of_record
+from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Append, Command, DigestRequest, Part, Upgrade
 from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store, end_cycle
 from tests.unit.requests.test_appends import Announcing, Leader, published
@@ -67,6 +69,16 @@ def test_versions_count_in_each_stream_also_within_one_slot():
     assert decode_notes(chosen_slot(slot, leader.store).notes).runs == [Run("b", 3, 6, 1, 0, 0)]
 
 
+def test_only_a_slot_with_notes_or_a_time_needs_the_new_store_format():
+    rows = [Learned(LOG, 0, FIRST, b"", 1, 1, (), *new) for new in [(), (b"notes",), (b"", NOON)]]
+    assert list(map(release_of_record, rows)) == [1, STREAM_RELEASE, STREAM_RELEASE]
+
+
+def test_notes_with_only_times_have_no_runs():
+    notes = [b"", encode_notes([], [(1, NOON)]), encode_notes([Run("a", 1, 1, 1, 0, 0)], [])]
+    assert list(map(has_runs, notes)) == [False, False, True]
+
+
 def test_a_condition_sees_versions_that_are_not_in_the_store_yet():
     replica = Replica(LOG, empty_store())
     for slot in range(3):
@@ -111,14 +123,14 @@ def test_a_proposal_without_an_id_gets_its_reply_and_is_not_kept_by_a_follower(f
     follower.receive(published(fields))
     (answer,) = leader.publish(fields)
     assert (answer["revision"], answer["version"]) == (1, 1)
-    follower.receive(Decided(COMPETING_BALLOT, 0, leader.store.learned_at_revision(LOG, 1).value))
+    follower.receive(Decided(COMPETING_BALLOT, 0, leader.store.learned_at_revision(LOG, 1).value), "p2")
     assert follower.roles.role(CommandHandler).waiting_count == 0
 
 
 def test_the_same_id_and_value_in_another_stream_is_not_reported_as_the_proposal():
     node = Announcing()
     node.receive(published({"id": "x", "stream": "mine", "value": 1}))
-    node.receive(Decided(COMPETING_BALLOT, 0, encode_batch(COMPETING_BALLOT, (to("theirs", 1, id="x"),))))
+    node.receive(Decided(COMPETING_BALLOT, 0, encode_batch(COMPETING_BALLOT, (to("theirs", 1, id="x"),))), "p2")
     (answer,) = [text for channel, text in node.announced if channel == "reply:me"]
     assert (answer["stream"], answer["repeated"]) == ("theirs", True)
 
