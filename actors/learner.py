@@ -100,6 +100,7 @@ class LearnerCycle(Cycle):
             "known_end": learner.known_end,
             "revision": replica.next_revision - 1,
             "first_revision": replica.horizon.first_revision,
+            "last_entry_time": replica.appender.last_time / 1000,
             "slot_revisions": self._slot_revisions(replica),
             "log_bytes": self._wiring.storage.size_bytes(),
             **self._key_check_report(replica),

@@ -33,6 +33,7 @@ WARNING_KINDS = (
     "scrub_overdue",
     "class_change_unstored",
     "redis_denied",
+    "entry_time_ahead",
 )
 HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads are incomplete: wait, or run redpaxos restore again"
@@ -50,6 +51,8 @@ _PLENTY_BYTES = 20 * 1024**3
 # A disk is slow if its median sync, or its longest, takes longer than this.
 _MEDIAN_SYNC_SECONDS = 0.05
 _LONGEST_SYNC_SECONDS = 1.0
+# An entry whose time is further in the future than this gets a warning.
+_FROZEN_SECONDS = 60
 # Clock skew above this limit gets a warning. The delay between the nodes' reports is smaller than this.
 _SKEW_SECONDS = 5.0
 # A warning names at most this many denied channels.
@@ -499,6 +502,10 @@ def _node_warnings(report: Report, median_time: float) -> Iterator[tuple[str, st
     ahead = 0.0 if report.time is None else report.time - median_time
     if abs(ahead) > _SKEW_SECONDS:
         yield "clock_apart", f"its clock is {abs(ahead):.0f} s {'ahead' if ahead > 0 else 'behind'}: check NTP"
+    frozen_seconds = (report.last_entry_time or 0) - median_time if median_time else 0
+    if frozen_seconds > _FROZEN_SECONDS:
+        problem = f"its log's last entry has a time {frozen_seconds:,.0f} s in the future, from a leader's wrong clock"
+        yield "entry_time_ahead", f"{problem}: new entries get that same time until it has passed"
     free = report.disk_free_bytes
     wanted_bytes = max(_FREE_BYTES, (report.disk_bytes or 0) * _FREE_SHARE)
     if free is not None and free < min(_PLENTY_BYTES, wanted_bytes):

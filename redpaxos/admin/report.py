@@ -169,6 +169,8 @@ class Report(Struct, frozen=True):
     """The last revision that the learner has executed."""
     first_revision: int | None = None
     """The first revision that has not been trimmed from the learner's log."""
+    last_entry_time: float | None = None
+    """The time of the last entry that the learner has executed, as a Unix timestamp; 0 if no entry has a time."""
     slot_revisions: tuple[tuple[int, int], ...] = ()
     """The learner's next slot and a few earlier ones, as `[slot, first revision]`. All nodes must agree on them."""
     log_bytes: int | None = None

@@ -31,6 +31,8 @@ def monitor_of(report):
         ({"syncs": {"median_seconds": 0.001, "longest_seconds": 2}}, ["sync_slow"]),
         ({"syncs": {"median_seconds": 0.001, "longest_seconds": 0.2}}, []),
         ({"time": 60}, ["clock_apart"]),
+        ({"time": 1, "last_entry_time": 3600}, ["entry_time_ahead"]),
+        ({"time": 1, "last_entry_time": 30}, []),
         ({"reconnected_lately": True}, ["redis_lost"]),
     ],
 )
