@@ -289,6 +289,8 @@ class Outcome(Struct, frozen=True, array_like=True, tag=18, gc=False):
     # For a CONFLICT of `if_version`, the first stream whose condition failed, and its last version. Since release 8.
     stream: str = ""
     last_version: Slot = 0
+    # For DONE, whether an earlier request has appended the entries. An older node always reports False.
+    is_repeat: bool = False
 
 
 class ReadLog(Struct, frozen=True, array_like=True, tag=19, gc=False):

@@ -142,6 +142,7 @@ class _ChosenText(Struct, omit_defaults=True, gc=False):
     stream: str = ""
     version: int = 0
     last_versions: dict[str, int] | None = None
+    differs: bool = False
     repeated: bool = False
 
 
@@ -556,9 +557,13 @@ def chosen_together(
     return Announcement(json_channel, first, tuple(more))
 
 
-def repetition(group: str, first: Entry, *more: Entry) -> Announcement:
-    """Return the announcement for a command that was proposed again or queried, given all its entries."""
-    return Announcement(CHOSEN, chosen_text(group, first, repeated=True, last_versions=last_versions_of(first, *more)))
+def repetition(group: str, first: Entry, *more: Entry, differs: bool = False) -> Announcement:
+    """Return the announcement for a command that was proposed again or queried, given all its entries.
+
+    `differs` says that the proposal has other values or streams than these entries, and so is not a retry.
+    """
+    last_versions = last_versions_of(first, *more)
+    return Announcement(CHOSEN, chosen_text(group, first, repeated=True, differs=differs, last_versions=last_versions))
 
 
 def last_versions_of(first: Entry, *more: Entry) -> dict[str, int] | None:
@@ -637,7 +642,12 @@ def malformed(payload: bytes, reason: str) -> tuple[Announcement, ...]:
 
 
 def chosen_text(
-    group: str, entry: Entry, *, repeated: bool = False, last_versions: dict[str, int] | None = None
+    group: str,
+    entry: Entry,
+    *,
+    repeated: bool = False,
+    differs: bool = False,
+    last_versions: dict[str, int] | None = None,
 ) -> bytes:
     """Return the JSON text of an entry, which is the same on every node."""
     text = _ChosenText(
@@ -653,6 +663,7 @@ def chosen_text(
         entry.stream,
         entry.version,
         last_versions,
+        differs,
         repeated,
     )
     return _encoder.encode(text)

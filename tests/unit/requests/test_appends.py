@@ -253,7 +253,7 @@ def test_requests_with_one_id_and_different_conditions_each_get_their_own_answer
     requests = [{"id": "a", "value": n, "if_last_revision": revision} for n, revision in enumerate((3, 0, 0))]
     refused, won, repeat = leader.publish(*requests)
     assert (refused["last_revision"], won["value"], "repeated" in won) == (0, 1, False)
-    assert repeat == won | {"repeated": True}
+    assert repeat == won | {"repeated": True, "differs": True}
 
 
 def test_a_client_gets_all_entries_or_the_reason_for_none():
@@ -420,3 +420,30 @@ def test_a_new_leader_does_not_append_a_value_again_whose_proposal_arrives_late(
     assert (proposed(effects), messages(effects)[0][1]["reason"][:8]) == ([], "unknown:")
     node_context.time.milliseconds += 3000
     assert proposed(handler.handle("p1", published({"value": 7}))) == [Command("", b"7")]
+
+
+@pytest.mark.parametrize("is_racing", [False, True])
+@pytest.mark.parametrize(
+    ("values", "differs"), [([1, 2, 3], False), ([1, 2, 4], True), ([1, 2], True), ([1, 2, 3, 4], True)]
+)
+def test_a_repeat_says_whether_the_request_had_other_values(values, differs, is_racing):
+    leader = Leader()
+    first, second = {"id": "x", "values": [1, 2, 3], "reply": "first"}, {"id": "x", "values": values}
+    answers = leader.publish(first, second) if is_racing else leader.publish(first) + leader.publish(second)
+    assert [(each.get("repeated", False), each.get("differs", False)) for each in answers] == [
+        (False, False),
+        (True, differs),
+    ]
+
+
+def test_a_batch_whose_values_a_full_backlog_has_dropped_is_never_confirmed_as_a_retry():
+    handler = handler_of(waiting_bytes=400)
+    handler.handle("p1", published({"id": "x", "values": ["mine" * 100, 2]}))
+    entries = (Entry(1, 0, COMPETING_BALLOT, "x", b"1", 2), Entry(2, 0, COMPETING_BALLOT, "", b"2"))
+    answers = messages(handler.handle("p1", Executed(0, COMPETING_BALLOT, entries)))
+    assert {text["reason"] for _, text in answers} == {"unknown: overloaded, try later"}
+
+
+def test_a_client_is_told_whether_its_request_was_a_repeat():
+    leader = Leader()
+    assert [leader.submit(Append("x", (b"1",))).is_repeat for _ in range(2)] == [False, True]

@@ -76,9 +76,9 @@ def outcome(kind: OutcomeKind, reason: str, *attempts: int, command: Command = B
     return Outcome(command.id, kind, (), reason, leader, attempts or (1,))
 
 
-def done(*attempts: int, leader: str = "p1") -> Outcome:
+def done(*attempts: int, leader: str = "p1", is_repeat: bool = False) -> Outcome:
     """The outcome of BLUE."""
-    return Outcome(BLUE.id, OutcomeKind.DONE, (BLUE_ENTRY,), "", leader, attempts or (1,))
+    return Outcome(BLUE.id, OutcomeKind.DONE, (BLUE_ENTRY,), "", leader, attempts or (1,), is_repeat=is_repeat)
 
 
 def sweeps(handler: CommandHandler, count: int) -> Effects:
@@ -116,13 +116,13 @@ def test_an_executed_command_is_answered_to_every_client_that_sent_it() -> None:
     assert handler.handle("c2", submit(BLUE, attempt=7)) == NOTHING
     assert handler.handle("c1", submit(BLUE, attempt=2)) == NOTHING
     assert handler.handle("p1", Executed(0, FIRST, (BLUE_ENTRY,))) == Effects(
-        send=(Send("c1", done(1, 2)), Send("c2", done(7)))
+        send=(Send("c1", done(1, 2)), Send("c2", done(7, is_repeat=True)))
     )
     assert handler.handle("p1", Executed(1, FIRST, (BLUE_ENTRY,))) == NOTHING
 
 
 def test_a_command_executed_before_is_done_and_not_proposed_again() -> None:
-    assert leading(with_blue_executed()).handle("c1", submit(BLUE)) == sending("c1", done())
+    assert leading(with_blue_executed()).handle("c1", submit(BLUE)) == sending("c1", done(is_repeat=True))
 
 
 def test_a_follower_redirects_clients_to_the_leader() -> None:
@@ -174,7 +174,7 @@ def test_a_value_that_is_too_large_is_rejected_with_its_size() -> None:
 
 def test_a_command_over_the_limit_is_done_if_a_former_leader_had_it_executed() -> None:
     handler = leading(with_blue_executed(), settings=Settings(value_bytes=3))
-    assert handler.handle("c1", submit(BLUE)) == sending("c1", done())
+    assert handler.handle("c1", submit(BLUE)) == sending("c1", done(is_repeat=True))
 
 
 def test_a_command_over_the_limit_of_waiting_bytes_is_not_done() -> None:
@@ -297,7 +297,10 @@ def test_one_sweep_answers_failed_and_executed_commands() -> None:
     replica = Replica(LOG, store_reader)
     end_cycle(store_reader, replica, replica.handle("p1", Chosen(0, FIRST, batch(BLUE))))
     given_up = outcome(OutcomeKind.NOT_DONE, NO_QUORUM, command=RED)
-    assert handler.handle("p1", Expired(SWEEP)).send == (Send("c1", given_up), Send("c2", done(leader="")))
+    assert handler.handle("p1", Expired(SWEEP)).send == (
+        Send("c1", given_up),
+        Send("c2", done(leader="", is_repeat=True)),
+    )
 
 
 def test_a_command_may_be_as_large_as_the_settings_allow() -> None:
