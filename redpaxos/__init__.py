@@ -79,6 +79,7 @@ if TYPE_CHECKING:
 
     from redpaxos.client import Client as Client
     from redpaxos.client.producer import Producer as Producer
+    from redpaxos.client.stream import Stream as Stream
     from redpaxos.decisions import Decision as Decision
     from redpaxos.kv import KeyValueStore as KeyValueStore
     from redpaxos.locks import Lock as Lock
@@ -113,6 +114,7 @@ _LAZY = {
     "KeyValueStore": "redpaxos.kv",
     "Lock": "redpaxos.locks",
     "Producer": "redpaxos.client.producer",
+    "Stream": "redpaxos.client.stream",
     "serve": "redpaxos.node",
 }
 

@@ -1,11 +1,22 @@
 """Define the result of a proposal."""
 
-from typing import Any
+from datetime import UTC, datetime, timedelta
+from typing import Any, Self, cast
 
 from msgspec import Struct
+from msgspec.structs import replace
+
+EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+MILLISECOND = timedelta(milliseconds=1)
+_LAST_MILLISECOND = (datetime.max.replace(tzinfo=UTC) - EPOCH) // MILLISECOND
 
 
-class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True):
+def to_datetime(milliseconds: int) -> datetime:
+    """Convert an entry's Unix time. A clock that was set beyond the year 9999 must not make the entry unreadable."""
+    return EPOCH + min(milliseconds, _LAST_MILLISECOND) * MILLISECOND
+
+
+class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True, dict=True):
     """A value that was chosen for the log or for a decree.
 
     Requests with the same `id` count as one, and all get the same result. To get a single winner among many callers of
@@ -18,6 +29,9 @@ class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True)
       `mine` to find the winner, because the decision itself is always truthy.
     - `count` is the size of the batch if this is a batch's first entry, and 0 otherwise. Only that first entry has the
       `id`. `count` is ignored when decisions are compared.
+
+    `stream`, `version` and `time` are properties, and not fields of the struct. Pickles and copies keep them.
+    Comparisons ignore them, and so do msgspec's functions, such as `asdict`, `replace` and `encode`.
 
     >>> decision = cluster.decide("primary", {"host": "db-7"})
     >>> decision.value, decision.mine
@@ -32,6 +46,43 @@ class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True)
     mine: bool
     json: bytes
     count: int = 0
+
+    # Programs unpack, encode and extend the fields, so further attributes are kept in the instance's `__dict__`.
+
+    @property
+    def stream(self) -> str:
+        """Return the name of the entry's stream, or an empty string if it belongs to none."""
+        stream: str = vars(self).get("stream", "")
+        return stream
+
+    @property
+    def version(self) -> int:
+        """Return the entry's position in its stream: 1, 2, 3 and so on. It is 0 without a stream."""
+        version: int = vars(self).get("version", 0)
+        return version
+
+    @property
+    def time(self) -> datetime | None:
+        """Return when the entry was appended, in UTC, by the leader's clock. Times never decrease along the log.
+
+        It is None for a decree, and for an entry from before the upgrade to 0.8 was finalized.
+        """
+        milliseconds = vars(self).get("time_milliseconds")
+        return to_datetime(milliseconds) if milliseconds else None
+
+    def __repr__(self) -> str:
+        fields = super().__repr__()
+        if not vars(self).get("stream"):
+            return fields
+        return f"{fields[:-1]}, stream={self.stream!r}, version={self.version})"
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return *cast("tuple[Any, ...]", super().__reduce__()), vars(self) or None
+
+    def __copy__(self) -> Self:
+        copied = replace(self)
+        vars(copied).update(vars(self))
+        return copied
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Decision) or type(other) is not type(self):

@@ -3,7 +3,7 @@
     RedpaxosError
      +- RejectedError         not done, and a retry will not help
      |   +- IdUsedError       the log has another value under this id
-     |   +- ConflictError     the log does not end at `if_last_revision`
+     |   +- ConflictError     `if_version` or `if_last_revision` failed
      |   +- UndecidedError    the decree has no value yet
      |   +- HistoryLostError  the changes are no longer kept
      |   |   +- TrimmedError  the log begins at a later revision
@@ -65,14 +65,19 @@ class IdUsedError(RejectedError):
 
 
 class ConflictError(RejectedError):
-    """Nothing was appended, because the log ended at `last_revision` and not at `if_last_revision`.
+    """Nothing was appended, because `if_version` or `if_last_revision` did not hold.
+
+    The log ended at `last_revision`. If an `if_version` failed, `stream` is the first such stream, and `last_version`
+    is the version at which it ended. Otherwise `stream` is empty.
 
     The id is still unused. Read the entries that you have missed, and decide again.
     """
 
-    def __init__(self, message: str, last_revision: int) -> None:
+    def __init__(self, message: str, last_revision: int, stream: str = "", last_version: int = 0) -> None:
         super().__init__(message, last_revision)
         self.last_revision = last_revision
+        self.stream = stream
+        self.last_version = last_version
 
     def __str__(self) -> str:
         return str(self.args[0])
@@ -87,13 +92,20 @@ class HistoryLostError(RejectedError):
 
 
 class TrimmedError(HistoryLostError):
-    """The log is trimmed, and begins at `first_revision`."""
+    """The log is trimmed, and begins at `first_revision`.
 
-    def __init__(self, first_revision: int) -> None:
+    If a stream was read, `stream` is its name, and `first_version` is its first version that is not trimmed.
+    """
+
+    def __init__(self, first_revision: int, stream: str = "", first_version: int = 0) -> None:
         super().__init__(first_revision)
         self.first_revision = first_revision
+        self.stream = stream
+        self.first_version = first_version
 
     def __str__(self) -> str:
+        if self.stream:
+            return f"stream {self.stream!r} begins at version {self.first_version}: earlier entries are trimmed"
         return f"the log begins at revision {self.first_revision}: earlier entries are trimmed"
 
 

@@ -11,7 +11,8 @@ waiting for a lock, it leaves the queue. Any other request that it made might st
 
     lock      a lock for tasks
     leader    runs a coroutine on one of many processes
-    producer  appends a stream of values in order
+    producer  appends many values in order
+    stream    a named stream of the log
     recipes   the semaphore, the queue and the other recipes for tasks
     node      an embedded node
     bridge    awaits the calls of the synchronous client
@@ -42,6 +43,7 @@ from redpaxos.asyncio.lock import Event, Lock, _Tasks
 from redpaxos.asyncio.node import Node
 from redpaxos.asyncio.producer import Producer
 from redpaxos.asyncio.recipes import RecipeFactories
+from redpaxos.asyncio.stream import Stream
 from redpaxos.client.ephemeral import check_callback
 from redpaxos.errors import NotAwaitedError, RejectedError
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
@@ -65,6 +67,7 @@ __all__ = [
     "MachineClient",
     "Node",
     "Producer",
+    "Stream",
     "Term",
     "connect",
     "serve",
@@ -138,6 +141,7 @@ class Client(RecipeFactories):
 
     propose = AsyncMethod(client.Client.propose)
     propose_many = AsyncMethod(client.Client.propose_many)
+    append_to_streams = AsyncMethod(client.Client.append_to_streams)
     decide = AsyncMethod(client.Client.decide)
     decision = AsyncMethod(client.Client.decision)
     learned = AsyncMethod(client.Client.learned)
@@ -210,15 +214,24 @@ class Client(RecipeFactories):
             raise unknown_keyword(Client.lead, next(iter(unknown)))
         return Leader(self._wrapped._store(ttl), name, work, holder)  # noqa: SLF001 - the client that this wraps.
 
+    def stream(self, name: str) -> Stream:
+        """Return the stream with this name. See client.Client.stream()."""
+        return Stream(self._wrapped.stream(name))
+
     def producer(
         self,
         *,
         id: str | None = None,
+        stream: str | None = None,
+        if_version: int | None = None,
         if_last_revision: int | None = None,
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Producer:
         """Return a producer, for an `async with`. See client.Client.producer()."""
-        return Producer(self._wrapped.producer(id=id, if_last_revision=if_last_revision, timeout=timeout))
+        create = partial(self._wrapped.producer, id=id, if_last_revision=if_last_revision, timeout=timeout)
+        # A subclass that was written for an earlier release may have a producer() without these arguments.
+        is_plain = stream is None and if_version is None
+        return Producer(create() if is_plain else create(stream=stream, if_version=if_version))
 
     def machine(self, name: str) -> MachineClient:
         """Return a client of the state machine that the nodes run under this name."""

@@ -4,22 +4,26 @@ environment  finds the cluster that the environment names, and connects to it
 ephemeral    runs a program's callback when its ephemeral keys are lost
 explicit     decides which configured options apply when a program names its servers and its cluster
 forgetting   trims the log, lists and forgets decrees
-producer     appends a stream of values in order
+producer     appends many values in order
 shared       keeps the clients that the parts of a process share
+stream       appends to named streams of the log, and reads them
 """
 
 import secrets
-from collections.abc import Callable, Iterable, Iterator
-from datetime import timedelta
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from datetime import datetime, timedelta
 from functools import partial
+from itertools import groupby, islice
+from operator import attrgetter
 from typing import Any, Never, Self, Unpack
 
 from redpaxos.channels.names import check_name
 from redpaxos.client.ephemeral import add_callback
 from redpaxos.client.forgetting import forget_decrees, list_decrees, trim_log
 from redpaxos.client.producer import Producer
+from redpaxos.client.stream import Stream, append_of, execute_append
 from redpaxos.decisions import Decision
-from redpaxos.errors import AddressError, ForgottenError, IdUsedError
+from redpaxos.errors import AddressError, ForgottenError
 from redpaxos.iteration import Iteration, never_ends_silently
 from redpaxos.kv import Condition, KeyValueStore
 from redpaxos.locks import Claim, Event, Leader, Lock, LockOptions, Term, guard_of
@@ -35,14 +39,23 @@ from redpaxos.paxos.settings import CALL_SETTINGS
 from redpaxos.paxos.storage.cluster_id import checked_cluster_id
 from redpaxos.paxos.values import Append, Command, Entry
 from redpaxos.recipes import Barrier, Counter, Ids, Party, Queue, ReadWriteLock, Semaphore
-from redpaxos.rpc.arguments import checked, checked_id, checked_last_revision, to_json_batch
+from redpaxos.rpc.arguments import (
+    checked,
+    checked_id,
+    checked_last_revision,
+    checked_number,
+    checked_since,
+    checked_stream,
+    to_json_batch,
+)
 from redpaxos.rpc.arguments import to_json as to_json
-from redpaxos.rpc.commands import is_proposed, is_same_json, to_decision
+from redpaxos.rpc.commands import id_used, is_proposed, to_decision
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, TIMEOUT_SECONDS, TimeBudget, checked_seconds
 from redpaxos.rpc.handles import QueryClient, RollCall, SessionHandle
 from redpaxos.rpc.keywords import checks_keywords, hides_unknown, unknown_keyword
-from redpaxos.rpc.log_reader import LoggedSlot, LogReader
+from redpaxos.rpc.log_reader import LoggedSlot, LogReader, checked_revision, skip_trimmed
 from redpaxos.rpc.reprs import Described
+from redpaxos.rpc.selection_reader import SelectionReader
 from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
 from redpaxos.rpc.thread import ClientThread
 from redpaxos.support.durations import to_seconds
@@ -307,11 +320,11 @@ class Client(Described):
         request_id = checked_id(id)
         if if_last_revision is not None:
             append = Append(request_id, (to_json(value),), if_last_revision=checked_last_revision(if_last_revision))
-            return self._append(append, timeout)[0]
+            return execute_append(self._thread, append, timeout)[0]
         decision = self.carry_out(LOG, request_id, Command(request_id, to_json(value)), timeout)
         # `mine` says that the entry under this id has the value that this call has proposed.
         if not decision.mine:
-            raise _id_used(decision)
+            raise id_used(decision, "value or stream" if decision.stream else "value")
         return decision
 
     def propose_many(
@@ -333,12 +346,41 @@ class Client(Described):
         request_id = checked_id(id)
         last_revision = checked_last_revision(if_last_revision)
         append = Append(request_id, to_json_batch(values), is_batch=True, if_last_revision=last_revision)
-        return self._append(append, timeout)
+        return execute_append(self._thread, append, timeout)
+
+    def stream(self, name: str) -> Stream:
+        """Return the stream with this name, which has 1 to 256 characters. This sends no request."""
+        return Stream(self._thread, self._query_client, self._log_reader, name)
+
+    def append_to_streams(
+        self,
+        values: Mapping[str, Iterable[Any]],
+        *,
+        if_versions: Mapping[str, int | None] | None = None,
+        id: str | None = None,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
+    ) -> dict[str, list[Decision]]:
+        """Append values to several streams, all or none, and return the entries of each stream.
+
+        >>> entries = cluster.append_to_streams(
+        ...     {"ann": [-70], "bob": [100, 70]}, if_versions={"ann": 0}
+        ... )
+        >>> entries["bob"][-1].version
+        2
+
+        `if_versions` has the `if_version` of each stream that needs a condition. The entries get consecutive revisions,
+        in the order of `values`, and together have the limits of one batch. Everything else is as in Stream.append().
+        """
+        append = append_of(checked_id(id), values, {} if if_versions is None else if_versions)
+        entries = execute_append(self._thread, append, timeout)
+        return {name: list(own) for name, own in groupby(entries, attrgetter("stream"))}
 
     def producer(
         self,
         *,
         id: str | None = None,
+        stream: str | None = None,
+        if_version: int | None = None,
         if_last_revision: int | None = None,
         timeout: float | timedelta = CLIENT_TIMEOUT,
     ) -> Producer:
@@ -347,19 +389,15 @@ class Client(Described):
         - With the `id` of an earlier producer, it resumes that producer's work. Send the same values again from the
           beginning, and only the missing ones are appended. A value that differs fails with IdUsedError. This works
           while the nodes remember the ids, which they do for at least `duplicate_window_days`.
+        - With `stream`, its values go to that stream. With `if_version` too, they must follow that version with no
+          other entry of the stream between them. Otherwise it fails with ConflictError.
         - With `if_last_revision`, its values must follow that revision with no other entry between them. Otherwise it
           fails with ConflictError.
         - It fails when a batch is not committed within `timeout` seconds. With `math.inf` it survives any outage.
         """
-        return Producer(self._thread, self._query_client, id, if_last_revision, timeout)
-
-    def _append(self, append: Append, timeout: float | timedelta) -> list[Decision]:
-        """Execute an append and return its entries. Raises IdUsedError if its id was used for different values."""
-        entries = self._thread.run(self._thread.engine.append, append, self._thread.seconds(timeout))
-        stored = [entry.value for entry in entries]
-        if len(stored) != len(append.values) or not all(map(is_same_json, stored, append.values)):
-            raise _id_used(to_decision(entries[0], mine=False))
-        return [to_decision(entry, mine=True) for entry in entries]
+        return Producer(
+            self._thread, self._query_client, id, if_last_revision, timeout, stream=stream, if_version=if_version
+        )
 
     def decide(
         self, name: str, value: Any, *, id: str | None = None, timeout: float | timedelta = CLIENT_TIMEOUT
@@ -387,6 +425,9 @@ class Client(Described):
         self,
         from_revision: int | None = 1,
         *,
+        prefix: str = "",
+        since: datetime | timedelta | None = None,
+        limit: int | None = None,
         follow: bool = False,
         node: str = "",
         needs_quorum: bool = False,
@@ -402,14 +443,19 @@ class Client(Described):
         - With `node`, it reads from this node, which may lag behind. It then asks a quorum only if `needs_quorum` is
           set.
         - If `from_revision` is None, it starts at the oldest entry that is not trimmed.
+        - With `prefix`, it yields only the entries of the streams whose names begin with it. A node does the filtering.
+        - With `since`, an aware datetime or a timedelta before now, it skips the entries with an earlier time or none.
+          A trimmed start is then no error if the oldest remaining entry is skipped too.
+        - With `limit`, it ends after that many entries.
 
         Raises TrimmedError if the log begins after `from_revision`, and RejectedError if that revision is below 1.
         Raises NotDoneError after `timeout` seconds if no node answers, or if the answering node still lacks a revision
         that this client has seen.
         """
-        # A subclass that was written for an earlier release may have an entries() without `needs_quorum`.
-        read = partial(self.entries, needs_quorum=True) if needs_quorum else self.entries
-        for entry in read(from_revision, follow=follow, node=node, timeout=timeout):
+        # A subclass that was written for an earlier release may have an entries() without these arguments.
+        newer = {"needs_quorum": needs_quorum or None, "prefix": prefix or None, "since": since, "limit": limit}
+        given: dict[str, Any] = {name: value for name, value in newer.items() if value is not None}
+        for entry in self.entries(from_revision, follow=follow, node=node, timeout=timeout, **given):
             yield to_decision(entry, mine=False)
 
     @never_ends_silently
@@ -417,6 +463,9 @@ class Client(Described):
         self,
         from_revision: int | None = 1,
         *,
+        prefix: str = "",
+        since: datetime | timedelta | None = None,
+        limit: int | None = None,
         follow: bool = False,
         node: str = "",
         needs_quorum: bool = False,
@@ -425,9 +474,25 @@ class Client(Described):
         """Yield the log as log() does, but with each value as the JSON text that was proposed."""
         # Being a generator keeps the client referenced, so that it is not closed during the iteration.
         seconds = self._thread.seconds(timeout)
-        yield from self._log_reader.entries(
-            from_revision, follow=follow, node=node, needs_quorum=needs_quorum, timeout=seconds
+        limit = checked_number("limit", limit)
+        log_reader = self._log_reader
+        if not prefix and since is None:
+            entries = log_reader.entries(
+                from_revision, follow=follow, node=node, needs_quorum=needs_quorum, timeout=seconds
+            )
+            yield from islice(entries, limit)
+            return
+        read = partial(
+            SelectionReader(self._thread, log_reader, node=node, needs_quorum=needs_quorum, timeout=seconds).log,
+            prefix=checked_stream(prefix, "prefix") if prefix else "",
+            since=0 if since is None else checked_since(since),
+            limit=limit,
+            follow=follow,
         )
+        if from_revision is None:
+            yield from skip_trimmed(read, log_reader.trimmed_end)
+        else:
+            yield from read(checked_revision(from_revision))
 
     @never_ends_silently
     def slots(
@@ -590,10 +655,6 @@ class Client(Described):
         thread = self._thread
         entry = thread.run(thread.engine.carry_out, group, request_id, command, thread.seconds(timeout))
         return to_decision(entry, mine=is_proposed(command, entry))
-
-
-def _id_used(decision: Decision) -> IdUsedError:
-    return IdUsedError(f"id {decision.id!r} was already used for a different value: nothing was appended", decision)
 
 
 def thread_of(client: Client) -> ClientThread:

@@ -1,4 +1,4 @@
-"""Append a stream of values to the log in order, without waiting for each."""
+"""Append many values to the log in order, without waiting for each."""
 
 from concurrent.futures import Future
 from contextlib import suppress
@@ -8,7 +8,7 @@ from typing import Any, Self
 
 from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, NotDoneError, RedpaxosError, RejectedError
-from redpaxos.rpc.arguments import checked_id, checked_last_revision, to_json
+from redpaxos.rpc.arguments import checked_id, checked_last_revision, checked_number, checked_stream, to_json
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import InterruptibleFuture, Reply, can_wait, wait_for
 from redpaxos.rpc.handles import QueryClient
@@ -45,15 +45,26 @@ class Producer(Described):
         producer_id: str | None,
         if_last_revision: int | None,
         timeout: float | timedelta,
+        *,
+        stream: str | None = None,
+        if_version: int | None = None,
     ) -> None:
         thread.check_process()
         self._id = checked_id(producer_id)
         if len(self._id) > ID_CHARACTERS:
             raise RejectedError(f"a producer's id has at most {ID_CHARACTERS} characters, found {len(self._id)}")
+        if stream is None and if_version is not None:
+            raise RejectedError("if_version needs a stream")
         self._thread = thread
         self._query_client = query_client  # The client is closed once this is unreferenced.
-        seconds = thread.seconds(timeout)
-        self._queue = ProducerQueue(thread.engine, self._id, checked_last_revision(if_last_revision), seconds)
+        self._queue = ProducerQueue(
+            thread.engine,
+            self._id,
+            checked_last_revision(if_last_revision),
+            thread.seconds(timeout),
+            stream="" if stream is None else checked_stream(stream),
+            if_version=checked_number("if_version", if_version),
+        )
         self._refusal: BaseException | None = None  # The error of a value that never reached the queue.
         self._is_closed = False
 

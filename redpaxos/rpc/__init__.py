@@ -13,6 +13,7 @@ The caller's side
     reprs        the repr of clients, locks and recipes
     kv_messages  validates and encodes the arguments of key-value calls
     log_reader   reads the log, page by page
+    selection_reader  reads one stream, or the log by prefix or time
     outages      retries a read that has no time limit
 
 The engine, which has no thread, lock or clock of its own, so that the simulator can run it too

@@ -4,16 +4,19 @@ import json
 import reprlib
 import secrets
 from collections.abc import Callable, Iterable, Mapping
+from datetime import UTC, datetime, timedelta
 from itertools import islice
 from typing import Any
 
 from msgspec import Raw
 
+from redpaxos.decisions import EPOCH, MILLISECOND
 from redpaxos.errors import RejectedError
 from redpaxos.invalid import why_invalid
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.published.channels import check_id, check_json, why_not_text
+from redpaxos.paxos.published.streams import check_stream
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 
@@ -85,12 +88,43 @@ def to_json_batch(values: Iterable[Any]) -> tuple[bytes, ...]:
 
 def checked_last_revision(revision: int | None) -> int | None:
     """Validate and return `if_last_revision`. Raises RejectedError unless it is None or a non-negative revision."""
-    if revision is None:
+    return checked_number("if_last_revision", revision)
+
+
+def checked_number(name: str, number: int | None, lowest: int = 0) -> int | None:
+    """Validate and return an optional revision, version or limit. Raises RejectedError if it is out of range."""
+    if number is None:
         return None
-    check_type("if_last_revision", revision, int)
-    if not 0 <= revision <= _LARGEST_REVISION:
-        raise RejectedError(f"if_last_revision must be from 0 to {_LARGEST_REVISION}, found {reprlib.repr(revision)}")
-    return int(revision)
+    check_type(name, number, int)
+    if not lowest <= number <= _LARGEST_REVISION:
+        raise RejectedError(f"{name} must be from {lowest} to {_LARGEST_REVISION}, found {reprlib.repr(number)}")
+    return int(number)
+
+
+def checked_stream(name: str, argument: str = "stream") -> str:
+    """Validate and return the name of a stream, or a prefix of names. Raises RejectedError if it is invalid."""
+    check_type(argument, name, str)
+    try:
+        return check_stream(name.encode().decode(), argument)  # This also converts a subclass of str.
+    except UnicodeEncodeError as error:
+        raise RejectedError(f"{argument}: {why_not_text(error)}") from error
+    except MalformedError as error:
+        raise RejectedError(str(error)) from error
+
+
+def checked_since(since: datetime | timedelta) -> int:
+    """Return an aware datetime, or the time that was this long ago, in Unix milliseconds, rounded up."""
+    if isinstance(since, timedelta):
+        if since < timedelta(0):
+            raise RejectedError(f"since is how long ago the read starts, and cannot be negative, found {since}")
+        elapsed = datetime.now(UTC) - EPOCH - since
+    elif not isinstance(since, datetime):
+        raise WrongTypeError(f"since must be a datetime or a timedelta, found {reprlib.repr(since)}")
+    elif since.utcoffset() is None:
+        raise RejectedError(f"since needs a time zone, found {since}: call its astimezone() if it is local time")
+    else:
+        elapsed = since - EPOCH
+    return max(0, -(-elapsed // MILLISECOND))
 
 
 def check_size(name: str, content: bytes) -> None:

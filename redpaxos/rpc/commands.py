@@ -4,9 +4,9 @@
   matches a response to the wrong attempt.
 - An attempt is open until it gets a definite response. While an attempt is open the command may still be chosen, so
   the call never fails with NotDoneError.
-- A conditional append expects the log to end at a given revision. If a conflict shows that the log is past that
-  revision, all attempts are settled, because the log never shrinks. If the log has not reached that revision, only the
-  answered attempt is settled, because another attempt could be executed once the log gets there.
+- A conditional append expects the log, or a stream, to end at a given position. If a conflict shows that it is past
+  that position, all attempts are settled, because neither ever shrinks. If it has not reached that position, only the
+  answered attempt is settled, because another attempt could be executed once it gets there.
 - A decree is first sent to the proposer that owns the first ballots, because only that proposer may skip phase 1.
   Clients that propose for the same name therefore use the same proposer, which avoids dueling proposers.
 - A proposer can be reachable by clients but cut off from a quorum. The leader has a quorum, so a decree falls back to
@@ -25,6 +25,7 @@ from redpaxos.errors import (
     CLOSED,
     ConflictError,
     ForgottenError,
+    IdUsedError,
     NotDoneError,
     OutcomeUnknownError,
     RejectedError,
@@ -33,7 +34,7 @@ from redpaxos.errors import (
 from redpaxos.paxos.groups import LOG, is_decree
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit, SubmitAppend, WireMessage
-from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
 from redpaxos.paxos.values import Append, Command, Entry, LogCommand
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.futures import Reply
@@ -146,17 +147,32 @@ class _Attempts:
         # Done, undecided and forgotten apply to the whole group. Any other response is a rejection by one node, and a
         # node with different settings may still accept an open attempt.
         settles_all = message.kind in (OutcomeKind.DONE, OutcomeKind.UNDECIDED) or message.reason == FORGOTTEN_REASON
-        is_final_conflict = message.kind is OutcomeKind.CONFLICT and self.is_past_condition(message.last_revision)
+        is_final_conflict = message.kind is OutcomeKind.CONFLICT and self.is_past_condition(message)
         if settles_all or is_final_conflict or not self.open:
             self.ended.finish(message)
 
-    def is_past_condition(self, last_revision: int) -> bool:
-        """Return whether `last_revision` is past the revision that the call expects.
+    def is_past_condition(self, conflict: Outcome | ConflictError) -> bool:
+        """Return whether the conflict's stream, or else the log, is past the position that the call expects.
 
         If so, the call's condition can never hold again.
         """
-        expected = self._append.if_last_revision if self._append is not None else None
-        return expected is not None and last_revision > expected
+        expected = _condition_on(conflict.stream, self._append) if self._append is not None else None
+        found = conflict.last_version if conflict.stream else conflict.last_revision
+        return expected is not None and found > expected
+
+
+def _condition_on(stream: str, append: Append) -> int | None:
+    """Return the last version that the append expects of a stream. Without a stream, return its `if_last_revision`."""
+    if not stream:
+        return append.if_last_revision
+    return next((part.if_version for part in append.parts if part.stream == stream), None)
+
+
+def feature_of(append: Append) -> tuple[int, str]:
+    """Return the release that every node must run before the append is sent, and the feature that needs it."""
+    if append.parts:
+        return STREAM_RELEASE, "a stream"
+    return APPEND_RELEASE, "appending several values" if append.if_last_revision is None else "if_last_revision"
 
 
 class Commands:
@@ -201,11 +217,11 @@ class Commands:
 
         With `retries_not_done`, the call is retried until the timeout if the cluster is overloaded or has no quorum.
         """
-        if self._connection.release < APPEND_RELEASE:
+        release, what = feature_of(append)
+        if self._connection.release < release:
             deadline = self._loop.now + timeout
-            what = "appending several values" if append.if_last_revision is None else "if_last_revision"
             try:
-                await self._leaders.require_release(APPEND_RELEASE, what, timeout)
+                await self._leaders.require_release(release, what, timeout)
             except NotDoneError as error:
                 self._check_other_calls((LOG, append.id), error)
                 raise
@@ -214,7 +230,7 @@ class Commands:
         try:
             return await self._call(LOG, append.id, append, timeout, attempts)
         except ConflictError as error:
-            if not attempts.is_past_condition(error.last_revision):
+            if not attempts.is_past_condition(error):
                 self._check_other_calls((LOG, append.id), error)
             raise
 
@@ -391,8 +407,11 @@ def _entries_in(outcome: Outcome, command: LogCommand | None) -> tuple[Entry, ..
         case OutcomeKind.DONE:
             return outcome.entries
         case OutcomeKind.CONFLICT if isinstance(command, Append):
-            problem = f"the log's last revision is {outcome.last_revision}, not {command.if_last_revision}"
-            raise ConflictError(f"conflict: {problem}", outcome.last_revision)
+            found = f"the log's last revision is {outcome.last_revision}"
+            if outcome.stream:
+                found = f"the last version of stream {outcome.stream!r} is {outcome.last_version}"
+            message = f"conflict: {found}, not {_condition_on(outcome.stream, command)}"
+            raise ConflictError(message, outcome.last_revision, outcome.stream, outcome.last_version)
         case OutcomeKind.UNDECIDED:
             raise UndecidedError(outcome.reason)
         case OutcomeKind.REJECTED if outcome.reason == FORGOTTEN_REASON:
@@ -407,7 +426,28 @@ def to_decision(entry: Entry, *, mine: bool) -> Decision:
     """Convert an entry to the Decision that callers receive."""
     value = _DECODER.decode(entry.value.decode(errors="surrogatepass"))
     ballot = entry.ballot.round, entry.ballot.node
-    return Decision(value, ballot, entry.slot, entry.revision, entry.id, mine, entry.value, entry.count)
+    decision = Decision(value, ballot, entry.slot, entry.revision, entry.id, mine, entry.value, entry.count)
+    if entry.time:
+        vars(decision)["time_milliseconds"] = entry.time
+    if entry.stream:
+        vars(decision).update(stream=entry.stream, version=entry.version)
+    return decision
+
+
+def own_decisions(append: Append, entries: tuple[Entry, ...]) -> list[Decision]:
+    """Convert the entries that have an append's id. Raises IdUsedError if their values or streams are different."""
+    stored = [entry.value for entry in entries]
+    if len(stored) != len(append.values) or not all(map(is_same_json, stored, append.values)):
+        raise id_used(to_decision(entries[0], mine=False))
+    streams = [part.stream for part in append.parts for _ in range(part.count)]
+    if streams != [entry.stream for entry in entries if entry.stream]:
+        raise id_used(to_decision(entries[0], mine=False), "stream")
+    return [to_decision(entry, mine=True) for entry in entries]
+
+
+def id_used(decision: Decision, what: str = "value") -> IdUsedError:
+    """Return the error for a request whose id belongs to this other entry. `what` is the part that differs."""
+    return IdUsedError(f"id {decision.id!r} was already used for a different {what}: nothing was appended", decision)
 
 
 def _to_integer(digits: str) -> int | Decimal:
@@ -436,8 +476,8 @@ _DECODER = json.JSONDecoder(parse_int=_to_integer, parse_float=_to_float)
 
 
 def is_proposed(command: Command | None, entry: Entry) -> bool:
-    """Return whether the entry has the command's id and value, and does not begin a batch of several values."""
-    if command is None or command.id != entry.id or entry.count > 1:
+    """Return whether the entry has the command's id and value, and is neither in a stream nor the start of a batch."""
+    if command is None or command.id != entry.id or entry.count > 1 or entry.stream:
         return False
     return is_same_json(command.value, entry.value)
 

@@ -23,6 +23,7 @@ from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.log import ChosenSlot, LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
+from redpaxos.paxos.notes import decode_notes
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.paxos.values import (
     CloseSession,
@@ -38,7 +39,7 @@ from redpaxos.rpc.arguments import check_type
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.outages import read_within
-from redpaxos.rpc.reads import PAGE_SECONDS
+from redpaxos.rpc.reads import PAGE_SECONDS, AnyPage, PageRequest
 from redpaxos.rpc.thread import ClientThread
 
 log = logging.getLogger("redpaxos.log")
@@ -47,7 +48,7 @@ _FOLLOW_SECONDS = 0.2
 """How often a reader that follows the log polls for new slots."""
 _BEHIND_SECONDS = 0.25
 """How long a reader waits for a lagging node before it switches to the leader."""
-_QUIET_SECONDS = 5.0
+QUIET_SECONDS = 5.0
 """A following reader that is idle for this long confirms the end again, because its node may be partitioned."""
 _QUORUM_SECONDS = 10.0
 """The maximum wait for a quorum, for a read that does not require one."""
@@ -57,12 +58,15 @@ LoggedAction = OpenSession | Operations | CloseSession | ExpireSession | DigestR
 """An action that creates no entry: a session event, or a comparison of the replicas' states."""
 
 
-class LoggedCommand(Struct, frozen=True):
+class LoggedCommand(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True):
     """A proposed value. `revision` is 0 if it created no entry, because its id was in use or a condition failed."""
 
     revision: int
     id: str
     json: bytes  # The JSON text as the client wrote it.
+    # The stream of its entry, if any, and the entry's position in that stream.
+    stream: str = ""
+    version: int = 0
 
 
 class LoggedSlot(Struct, frozen=True):
@@ -77,27 +81,42 @@ def logged_slot(slot: int, chosen: ChosenSlot) -> LoggedSlot:
     """Convert a chosen slot to the LoggedSlot that callers receive."""
     # The slot has one revision for each of its commands, in their order. Other actions have none.
     revisions = iter(chosen.revisions)
+    runs = decode_notes(chosen.notes).runs
+    versions = {run.revision + index: (run.stream, run.version + index) for run in runs for index in range(run.count)}
+
+    def logged(command: Command) -> LoggedCommand:
+        revision = next(revisions)
+        return LoggedCommand(revision, command.id, command.value, *versions.get(revision, ("", 0)))
+
     actions = tuple(
-        LoggedCommand(next(revisions), action.id, action.value) if isinstance(action, Command) else action
+        logged(action) if isinstance(action, Command) else action
         for action in decode_batch(chosen.value).actions
         if isinstance(action, Command | LoggedAction)
     )
     return LoggedSlot(slot, (chosen.ballot.round, chosen.ballot.node), actions)
 
 
-def skip_trimmed(read: Callable[[int], Iterator[Entry]], revision: int) -> Iterator[Entry]:
-    """Yield the entries that `read` returns, starting at this revision, or at the oldest entry if that is later.
+def checked_revision(from_revision: int) -> int:
+    """Return the revision at which a read starts. Raises RejectedError if it is invalid."""
+    check_type("from_revision", from_revision, int)
+    if not 1 <= from_revision < END_SLOT:
+        raise RejectedError(f"the revision must be from 1 to {END_SLOT - 1}, found {from_revision}")
+    return from_revision
+
+
+def skip_trimmed(read: Callable[[int], Iterator[Entry]], position: int) -> Iterator[Entry]:
+    """Yield the entries that `read` returns, from this revision or version, or from the oldest entry if that is later.
 
     Retention may trim the log at any time. Once an entry has been yielded, a trim raises TrimmedError rather than
     leaving a gap.
     """
     while True:
         try:
-            entries = read(revision)
+            entries = read(position)
             first = next(entries, None)
             break
         except TrimmedError as error:
-            revision = error.first_revision
+            position = error.first_version if error.stream else error.first_revision
     if first is not None:
         yield first
         yield from entries
@@ -118,7 +137,7 @@ class _End:
         The first quorum read is never postponed.
         """
         if self._due != -math.inf:
-            self._due = time.monotonic() + _QUIET_SECONDS
+            self._due = time.monotonic() + QUIET_SECONDS
 
     def confirm_if_due(self) -> bool:
         """Ask a quorum for the end of the log, unless that was done recently. Return whether a request was made."""
@@ -128,13 +147,14 @@ class _End:
         if position is not None:
             self.position = position
         elif not self._has_warned:  # A following reader warns once for each loss of quorum.
-            _warn()
+            warn_no_quorum()
         self._has_warned = position is None
-        self._due = time.monotonic() + _QUIET_SECONDS
+        self._due = time.monotonic() + QUIET_SECONDS
         return True
 
 
-def _warn() -> None:
+def warn_no_quorum() -> None:
+    """Warn that a read continues with the view of one node."""
     log.warning("%s, so later values may be missing: redpaxos status shows which nodes are down", _NO_QUORUM)
 
 
@@ -165,10 +185,7 @@ class LogReader:
     def _entries_from(
         self, from_revision: int, *, follow: bool, node: str, needs_quorum: bool, timeout: float
     ) -> Iterator[Entry]:
-        check_type("from_revision", from_revision, int)
-        if not 1 <= from_revision < END_SLOT:
-            raise RejectedError(f"the revision must be from 1 to {END_SLOT - 1}, found {from_revision}")
-        if from_revision < self.trimmed_end:
+        if checked_revision(from_revision) < self.trimmed_end:
             raise TrimmedError(self.first_revision(node=node, needs_quorum=needs_quorum, timeout=timeout))
         revision = from_revision
         end = self._end(ReadLog(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
@@ -212,9 +229,9 @@ class LogReader:
         left = budget.left
         page = self._thread.run(self._reads.await_page, source, LOG, request, min(left / 2, _BEHIND_SECONDS))
         if page is None:
-            self._give_up_on(source, f"revision {wanted}", left, budget)
+            self.give_up_on(source, f"revision {wanted}", left, budget)
 
-    def _give_up_on(self, source: str, missing: str, left: float, budget: TimeBudget) -> None:
+    def give_up_on(self, source: str, missing: str, left: float, budget: TimeBudget) -> None:
         """Switch to reading from the leader. Raises NotDoneError if no time is `left`."""
         self._thread.run(self._reads.switch_to_leader, source)
         if not left:
@@ -250,7 +267,7 @@ class LogReader:
                 self._thread.pause(_FOLLOW_SECONDS)
                 budget.renew()
             elif slot == first_slot:  # The node lags, and returned nothing.
-                self._give_up_on(source, f"slot {end.position - 1}", budget.left, budget)
+                self.give_up_on(source, f"slot {end.position - 1}", budget.left, budget)
                 self._thread.pause(PAUSE_SECONDS)
 
     def end_slot(self, *, node: str, needs_quorum: bool, timeout: float) -> int:
@@ -287,20 +304,24 @@ class LogReader:
         if node and not needs_quorum:
             return first
         # A lagging node may not have applied the latest trim.
-        match self._confirmed(ReadLog(0, first), node, timeout, needs_quorum=needs_quorum):
+        match self.confirmed(ReadLog(0, first), node, timeout, needs_quorum=needs_quorum):
             case LogStart(first_revision=confirmed):
                 return confirmed
             case None:
-                _warn()
+                warn_no_quorum()
         return first
 
     def end_revision(self, *, node: str, needs_quorum: bool, timeout: float) -> int:
         """Return the first revision that does not exist yet, as Client.end_revision() does."""
-        # No revision is that high, so the page is empty and only reports the end.
-        _, page = self._entries(LOG, END_SLOT, node, timeout)
+        page = self.probe(node, timeout)
         end = self._end(ReadLog(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
         end.confirm_if_due()
         return max(page.end_revision, self._wanted_end(end, node))
+
+    def probe(self, node: str, timeout: float) -> LogPage:
+        """Return a page without entries from one node. It shows the end of that node's log, and the cluster's id."""
+        _, page = self._entries(LOG, END_SLOT, node, timeout)  # No revision is that high.
+        return page
 
     def _wanted_end(self, end: _End, node: str) -> int:
         """Return the revision that a read must reach.
@@ -315,16 +336,14 @@ class LogReader:
         def confirm() -> int | None:
             if node and not needs_quorum:
                 return 0  # One node's view ends where that node's log does.
-            page = self._confirmed(request, node, timeout, needs_quorum=needs_quorum)
+            page = self.confirmed(request, node, timeout, needs_quorum=needs_quorum)
             if page is None:
                 return None
             return page.end_slot if isinstance(page, SlotsPage) else page.end_revision
 
         return _End(confirm)
 
-    def _confirmed(
-        self, request: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool
-    ) -> LogPage | SlotsPage | LogStart | None:
+    def confirmed(self, request: PageRequest, node: str, timeout: float, *, needs_quorum: bool) -> AnyPage | None:
         """Return a page that a quorum confirms.
 
         If no quorum does, this returns None, or raises NotDoneError if `needs_quorum` is true.

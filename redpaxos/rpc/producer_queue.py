@@ -19,9 +19,8 @@ from msgspec.structs import replace
 from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, ConflictError, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.batch import NO_DIGEST, trimmed_value, trimmed_values
-from redpaxos.paxos.releases import APPEND_RELEASE
-from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry
-from redpaxos.rpc.commands import is_same_json, to_decision
+from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry, Part
+from redpaxos.rpc.commands import feature_of, is_same_json, to_decision
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
 
@@ -36,14 +35,26 @@ class _Value(NamedTuple):
 class ProducerQueue:
     """The pending values of one producer. Other threads may only read its public attributes."""
 
-    def __init__(self, engine: Engine, producer_id: str, if_last_revision: int | None, timeout: float) -> None:
+    def __init__(
+        self,
+        engine: Engine,
+        producer_id: str,
+        if_last_revision: int | None,
+        timeout: float,
+        *,
+        stream: str = "",
+        if_version: int | None = None,
+    ) -> None:
         self.values: deque[_Value] = deque()
         self.size_bytes = 0
         self.error: Exception | None = None  # The error of the first value that failed.
         self.progress: Reply[None] = Reply()  # Finished and replaced whenever values leave the queue.
         self._engine = engine
         self._id = producer_id
-        self._if_last_revision = if_last_revision  # The condition of the next batch.
+        self._stream = stream
+        # The conditions of the next batch.
+        self._if_last_revision = if_last_revision
+        self._if_version = if_version
         self._timeout = timeout
         self._batch_bytes = _BATCH_BYTES
         self._committed_count = 0
@@ -104,7 +115,8 @@ class ProducerQueue:
             self._offered_count = len(texts)
             if self._is_abandoned:
                 raise NotDoneError("the producer was interrupted before it sent this value")
-            append = Append(batch_id, texts, is_batch=True, if_last_revision=self._if_last_revision)
+            parts = (Part(self._stream, len(texts), self._if_version),) if self._stream else ()
+            append = Append(batch_id, texts, is_batch=True, if_last_revision=self._if_last_revision, parts=parts)
             try:
                 return await self._engine.append(append, self._timeout, retries_not_done=True)
             except OutcomeUnknownError as error:
@@ -113,7 +125,8 @@ class ProducerQueue:
                 advice = f"to resume, send all values again through a producer with id {self._id}"
                 raise self._engine.connection.unknown_outcome(f"{problem}: {advice}", batch_id) from error
             except RejectedError as error:
-                is_gated = self._engine.connection.release < APPEND_RELEASE
+                release, _ = feature_of(append)
+                is_gated = self._engine.connection.release < release
                 if len(texts) == 1 or is_gated or isinstance(error, ConflictError):
                     raise
                 # The nodes may have a lower size limit. Smaller batches either fit, or isolate the oversized value.
@@ -142,18 +155,18 @@ class ProducerQueue:
     def _match_entries(self) -> None:
         """Match the leading values to their entries.
 
-        Raises IdUsedError if an earlier producer sent a different value.
+        Raises IdUsedError if an earlier producer sent a different value, or used a different stream.
         """
         self._offered_count = 1
         while self._entries and self.values:
             entry = self._entries.popleft()
             text, future = self.values[0]
             self._matched.append(text)
+            if entry.stream != self._stream:
+                raise self._id_used("a different stream for value", entry)
             if not is_same_json(text, entry.value):
                 if not self._is_trimmed_form(entry.value):
-                    problem = f"producer id {self._id!r} was already used with a different value"
-                    place = f"number {self._committed_count + 1}, at revision {entry.revision}"
-                    raise IdUsedError(f"{problem} {place}: nothing more was appended", to_decision(entry, mine=False))
+                    raise self._id_used("a different value", entry)
                 entry = replace(entry, value=text)
             decision = to_decision(entry, mine=True)
             self.values.popleft()
@@ -161,7 +174,14 @@ class ProducerQueue:
             self._committed_count += 1
             if self._if_last_revision is not None:
                 self._if_last_revision = entry.revision
+            if self._if_version is not None:
+                self._if_version = entry.version
             future.finish(decision)
+
+    def _id_used(self, difference: str, entry: Entry) -> IdUsedError:
+        problem = f"producer id {self._id!r} was already used with {difference}"
+        place = f"number {self._committed_count + 1}, at revision {entry.revision}"
+        return IdUsedError(f"{problem} {place}: nothing more was appended", to_decision(entry, mine=False))
 
     def _fail(self, error: Exception) -> None:
         """Fail the values of the current step with the error, and all later values with NotDoneError."""

@@ -18,7 +18,7 @@ from redpaxos.errors import ForgottenError, NotDoneError, RejectedError, Trimmed
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Range, encode
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
-from redpaxos.paxos.messages.log import LogStart, ReadSlots, SlotsPage
+from redpaxos.paxos.messages.log import LogStart, ReadSelection, ReadSlots, SelectedPage, SlotsPage
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
 from redpaxos.paxos.releases import ROOM_RELEASE
@@ -28,7 +28,9 @@ from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, answe
 from redpaxos.rpc.loop import Work
 from redpaxos.rpc.window import Reservation, SizeEstimate, Window
 
-Page = TypeVar("Page", LogPage, SlotsPage)
+Page = TypeVar("Page", LogPage, SlotsPage, SelectedPage)
+PageRequest = ReadLog | ReadSlots | ReadSelection
+AnyPage = LogPage | SlotsPage | SelectedPage | LogStart
 
 Consistency = Literal["linearizable", "session", "stale"]
 """What the result of a query reflects.
@@ -67,7 +69,7 @@ class Reads:
         self._window = window
         self._estimates: defaultdict[str, SizeEstimate] = defaultdict(SizeEstimate)  # By machine.
         self._watch_count = 0  # The number of watches that are waiting on nodes.
-        # The long polls for a log entry, by node, group and revision. Each reply receives the response.
+        # The long polls for a log entry, by node, group and position. Each reply receives the response.
         self._log_waits: dict[Hashable, Reply[Response | None]] = {}
         self._only_node = only_node
         self._any_node = ""  # The node for reads that need no leader, as long as it responds.
@@ -260,7 +262,7 @@ class Reads:
         return None
 
     async def read_page(
-        self, group: str, question: ReadLog | ReadSlots, kind: type[Page], node: str, timeout: float
+        self, group: str, question: PageRequest, kind: type[Page], node: str, timeout: float
     ) -> tuple[str, Page]:
         """Return a page of the log and the node that sent it, which is `node` if given. That node may lag.
 
@@ -278,9 +280,7 @@ class Reads:
                 self.leave(source)
         raise self._silence(f"node {node}" if node else "any node with the log", timeout)
 
-    async def confirmed_page(
-        self, question: ReadLog | ReadSlots, node: str, timeout: float
-    ) -> LogPage | SlotsPage | LogStart | None:
+    async def confirmed_page(self, question: PageRequest, node: str, timeout: float) -> AnyPage | None:
         """Return a page from a node that has executed every slot chosen before this call.
 
         The page comes from `node` if given, or else from the leader. Returns None if no quorum confirms it in time.
@@ -296,7 +296,8 @@ class Reads:
             # A search that finds no leader has used up the time, so nothing is sent in that case.
             target = leader.node if leader is not None else node
             page = await self._page_after_read(target, question, attempt_seconds, deadline)
-            if isinstance(page, LogPage | SlotsPage | LogStart):
+            if isinstance(page, AnyPage):
+                self._note_entries(page)
                 return page
             self._leaders.suspect(leader)
             await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
@@ -306,7 +307,7 @@ class Reads:
         return None
 
     async def _page_after_read(
-        self, node: str, question: ReadLog | ReadSlots, attempt_seconds: float, deadline: float
+        self, node: str, question: PageRequest, attempt_seconds: float, deadline: float
     ) -> WireMessage | None:
         """Send one node a linearizable read, and then request the page, without retries.
 
@@ -337,12 +338,10 @@ class Reads:
         has_restarted = incarnations[0] != incarnations[-1]
         return None if has_restarted else page
 
-    async def await_page(
-        self, node: str, group: str, question: ReadLog | ReadSlots, timeout: float
-    ) -> WireMessage | None:
+    async def await_page(self, node: str, group: str, question: PageRequest, timeout: float) -> WireMessage | None:
         """Request a page from one node, without retries. Return None on timeout."""
         until = self._loop.now + timeout
-        if isinstance(question, ReadLog) and question.waits:
+        if isinstance(question, ReadLog | ReadSelection) and question.waits:
             response = await self._await_entry(node, group, question, until)
         else:
             response = await self._connection.ask(node, question, until, group=group)
@@ -352,18 +351,24 @@ class Reads:
             case _, LogStart(first_revision=first):  # The node no longer has the requested entries.
                 raise TrimmedError(first) if group == LOG else ForgottenError(FORGOTTEN_REASON)
             case _, page:
-                entries = page.entries if isinstance(page, LogPage) else ()
-                if group == LOG and entries:
-                    self.seen_revision = max(self.seen_revision, entries[-1].revision)
+                if group == LOG:
+                    self._note_entries(page)
                 return page
 
-    async def _await_entry(self, node: str, group: str, question: ReadLog, until: float) -> Response | None:
+    def _note_entries(self, page: WireMessage) -> None:
+        """Make later reads include the entries of this page of the log, which may be in either order."""
+        if isinstance(page, LogPage | SelectedPage) and page.entries:
+            self.seen_revision = max(self.seen_revision, page.entries[0].revision, page.entries[-1].revision)
+
+    async def _await_entry(
+        self, node: str, group: str, question: ReadLog | ReadSelection, until: float
+    ) -> Response | None:
         """Long-poll a node for an entry, or share the response to an identical request.
 
         A long poll reserves no window space, because it can wait a long time. The window therefore cannot limit these
         responses, so the node must send a new entry only once, however many callers follow the log.
         """
-        key = node, group, question.first_revision
+        key = node, group, question.first_revision if isinstance(question, ReadLog) else question.selection
         while (shared := self._log_waits.get(key)) is not None:
             if not await self._loop.wait(shared, until):
                 return None

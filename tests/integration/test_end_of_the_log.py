@@ -205,7 +205,7 @@ def test_a_backup_does_not_claim_a_quorum_for_a_node_that_has_lost_slots_since(s
 
 
 def test_a_follower_leaves_a_node_that_is_cut_off_later_and_a_trim_is_seen(monkeypatch):
-    monkeypatch.setattr("redpaxos.rpc.log_reader._QUIET_SECONDS", 0.05)
+    monkeypatch.setattr("redpaxos.rpc.log_reader.QUIET_SECONDS", 0.05)
     monkeypatch.setattr("redpaxos.rpc.log_reader.PAGE_SECONDS", 0.1)
     stage = Stage()
     with ThreadPoolExecutor() as pool, stage.nodes, stage.nodes.connect() as writer, stage.nodes.connect() as reader:

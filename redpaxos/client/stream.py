@@ -1,0 +1,177 @@
+"""Append to named streams of the log, and read them."""
+
+import reprlib
+from collections.abc import Iterable, Iterator, Mapping
+from datetime import timedelta
+from typing import Any
+
+from redpaxos.decisions import Decision
+from redpaxos.errors import RejectedError
+from redpaxos.iteration import never_ends_silently
+from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry, Part
+from redpaxos.rpc.arguments import (
+    WrongTypeError,
+    check_size,
+    checked_id,
+    checked_number,
+    checked_stream,
+    to_json_batch,
+)
+from redpaxos.rpc.commands import own_decisions, to_decision
+from redpaxos.rpc.futures import CLIENT_TIMEOUT
+from redpaxos.rpc.handles import QueryClient
+from redpaxos.rpc.log_reader import LogReader
+from redpaxos.rpc.reprs import Described
+from redpaxos.rpc.selection_reader import SelectionReader
+from redpaxos.rpc.thread import ClientThread
+
+
+class Stream(Described):
+    """A named sequence of entries in the log, with versions 1, 2, 3 and so on. `Client.stream` creates one.
+
+    >>> account = cluster.stream("account/ann")
+    >>> account.append({"amount": 100}, if_version=0)[-1].version
+    1
+    >>> [(entry.version, entry.value) for entry in account.read()]
+    [(1, {'amount': 100})]
+
+    A stream exists from its first entry on. Any number of threads may share this object. Every call raises
+    RejectedError until the cluster has finalized the upgrade to 0.8.
+    """
+
+    def __init__(self, thread: ClientThread, query_client: QueryClient, log_reader: LogReader, name: str) -> None:
+        self._name = checked_stream(name)
+        self._thread = thread
+        self._query_client = query_client  # The client is closed once this is unreferenced.
+        self._log_reader = log_reader
+
+    def _describe(self) -> str:
+        return f"{self._name!r}, {self._thread.where}"
+
+    @property
+    def name(self) -> str:
+        """Return the stream's name."""
+        return self._name
+
+    def append(
+        self,
+        *values: Any,
+        if_version: int | None = None,
+        id: str | None = None,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
+    ) -> list[Decision]:
+        """Append 1 to 1,000 JSON values, all or none, and return their entries. The last has the new last version.
+
+        With `if_version`, they are appended only if that is the stream's last version; 0 means that the stream has
+        never had an entry. Otherwise ConflictError is raised, with `stream` and `last_version`. Writes to other streams
+        cause no conflict.
+
+        With an `id`, the values are appended only once: a retry returns the same entries, whatever its condition. Ids
+        belong to the whole log, so using one for other values or in another stream raises IdUsedError. The other errors
+        are those of Client.propose().
+        """
+        texts = to_json_batch(values)
+        part = Part(self._name, len(texts), checked_number("if_version", if_version))
+        return execute_append(self._thread, Append(checked_id(id), texts, parts=(part,)), timeout)
+
+    @never_ends_silently
+    def read(
+        self,
+        from_version: int | None = None,
+        *,
+        backwards: bool = False,
+        limit: int | None = None,
+        follow: bool = False,
+        node: str = "",
+        needs_quorum: bool = False,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
+    ) -> Iterator[Decision]:
+        """Yield at most `limit` entries of the stream, starting at a version, without gaps or duplicates.
+
+        - By default it starts at version 1. With `backwards` it yields newer entries first, and by default starts at
+          the last version.
+        - It reflects every append that was committed before the reading began. `follow`, `node`, `needs_quorum` and
+          `timeout` are as in Client.log(). A backwards read cannot follow.
+
+        Raises TrimmedError if the read needs a trimmed version. It does so before the first entry, unless the log is
+        trimmed during the read. To read what is left, start at the error's `first_version`.
+        """
+        entries = self.entries(
+            from_version,
+            backwards=backwards,
+            limit=limit,
+            follow=follow,
+            node=node,
+            needs_quorum=needs_quorum,
+            timeout=timeout,
+        )
+        for entry in entries:
+            yield to_decision(entry, mine=False)
+
+    @never_ends_silently
+    def entries(
+        self,
+        from_version: int | None = None,
+        *,
+        backwards: bool = False,
+        limit: int | None = None,
+        follow: bool = False,
+        node: str = "",
+        needs_quorum: bool = False,
+        timeout: float | timedelta = CLIENT_TIMEOUT,
+    ) -> Iterator[Entry]:
+        """Yield the stream as read() does, but with each value as the JSON text that was proposed."""
+        if backwards and follow:
+            raise RejectedError("follow waits for newer entries, so it cannot be combined with backwards")
+        version = checked_number("from_version", from_version, lowest=1)
+        limit = checked_number("limit", limit)
+        reader = self._reader(node, timeout, needs_quorum=needs_quorum)
+        yield from reader.stream(self._name, version, backwards=bool(backwards), limit=limit, follow=follow)
+
+    def last_version(
+        self, *, node: str = "", needs_quorum: bool = False, timeout: float | timedelta = CLIENT_TIMEOUT
+    ) -> int:
+        """Return the version of the last entry, even if it is trimmed, or 0 if the stream has never had one.
+
+        A quorum confirms it. Warns and raises as Client.log() does.
+        """
+        return self._reader(node, timeout, needs_quorum=needs_quorum).last_version(self._name)
+
+    def _reader(self, node: str, timeout: float | timedelta, *, needs_quorum: bool) -> SelectionReader:
+        seconds = self._thread.seconds(timeout)
+        return SelectionReader(self._thread, self._log_reader, node=node, needs_quorum=needs_quorum, timeout=seconds)
+
+
+def execute_append(thread: ClientThread, append: Append, timeout: float | timedelta) -> list[Decision]:
+    """Execute an append and return its entries. Raises IdUsedError if its id was used for other values or streams."""
+    return own_decisions(append, thread.run(thread.engine.append, append, thread.seconds(timeout)))
+
+
+def append_of(request_id: str, values: Mapping[str, Iterable[Any]], if_versions: Mapping[str, int | None]) -> Append:
+    """Return the append for the arguments of Client.append_to_streams(). Raises RejectedError if they are invalid."""
+    for argument, given in (("values", values), ("if_versions", if_versions)):
+        _check_mapping(argument, given)
+    if not values:
+        raise RejectedError("values is empty: name at least one stream")
+    for name in if_versions:
+        if name not in values:
+            raise RejectedError(f"if_versions has stream {reprlib.repr(name)}, but values does not")
+    texts: list[bytes] = []
+    parts = []
+    for name, own_values in values.items():
+        stream = checked_stream(name)
+        try:
+            own_texts = to_json_batch(own_values)
+            parts.append(Part(stream, len(own_texts), checked_number("if_version", if_versions.get(name))))
+        except RejectedError as error:
+            raise type(error)(f"stream {stream!r}: {error}") from error
+        texts += own_texts
+        if len(texts) > MAX_VALUE_COUNT:
+            raise RejectedError(f"one call appends at most {MAX_VALUE_COUNT} values to all streams together")
+    check_size("batch", b"".join(texts))
+    return Append(request_id, tuple(texts), is_batch=True, parts=tuple(parts))
+
+
+def _check_mapping(argument: str, given: object) -> None:
+    if not isinstance(given, Mapping):
+        raise WrongTypeError(f"{argument} must be a dict whose keys are streams, found {reprlib.repr(given)}")

@@ -1,0 +1,176 @@
+"""Read a selection of the log, page by page: one stream, or the entries with a prefix or since a time.
+
+The first page comes from a node that has just served a linearizable read, so a short stream costs two round trips. Any
+node may serve the later pages once its log is as long as that node's. Without a quorum the reader warns and continues,
+as in log_reader.py.
+"""
+
+import math
+import secrets
+import time
+from collections.abc import Iterator
+from functools import partial
+
+from msgspec.structs import replace
+
+from redpaxos.errors import TrimmedError
+from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, Selection
+from redpaxos.paxos.releases import STREAM_RELEASE
+from redpaxos.paxos.values import Entry
+from redpaxos.rpc.arguments import check_type
+from redpaxos.rpc.connection import PAUSE_SECONDS
+from redpaxos.rpc.futures import FOREVER_SECONDS, TimeBudget
+from redpaxos.rpc.log_reader import QUIET_SECONDS, LogReader, warn_no_quorum
+from redpaxos.rpc.outages import read_within
+from redpaxos.rpc.reads import PAGE_SECONDS
+from redpaxos.rpc.thread import ClientThread
+
+_PAGE_ENTRY_COUNT = 1000
+
+
+class SelectionReader:
+    """One read of a selection. The options are those of Client.log(), and `limit` is None for no limit."""
+
+    def __init__(
+        self, thread: ClientThread, log_reader: LogReader, *, node: str, needs_quorum: bool, timeout: float
+    ) -> None:
+        check_type("node", node or "", str)
+        self._thread = thread
+        self._reads = thread.engine.reads
+        self._log_reader = log_reader
+        self._node = node
+        self._needs_quorum = needs_quorum
+        self._timeout = timeout
+        self._end_revision = 0  # The highest end of the log in any page so far.
+        self._due = -math.inf  # When a reader that follows asks a quorum again, unless the log grows.
+        self._has_warned = False
+        self._source = ""  # The node for long polls, which sent the last unconfirmed page.
+        # The last long poll. A repeat has the same number, so that a node responds only once. A poll for another
+        # position has a new number, so that a late response is never taken for its page.
+        self._poll: ReadSelection | None = None
+
+    def log(self, revision: int, *, prefix: str, since: int, limit: int | None, follow: bool) -> Iterator[Entry]:
+        """Yield the entries from this revision and time on whose stream begins with `prefix`."""
+        left = END_SLOT if limit is None else limit
+        selection = Selection(revision, min(left, _PAGE_ENTRY_COUNT), prefix=prefix, since=since)
+        page = self._first_page(selection, "reading by prefix" if prefix else "reading by time")
+        while left:
+            if page.is_trimmed:
+                selection = replace(selection, position=self._start_after_trim(selection, page))
+                page = self._page(selection)
+                continue
+            yield from page.entries
+            left -= len(page.entries)
+            is_at_end = page.next_position >= page.end_revision
+            if not left or (is_at_end and not follow):
+                return
+            if page.entries:
+                since = 0  # Times never decrease, so the node need not search again.
+            selection = Selection(page.next_position, min(left, _PAGE_ENTRY_COUNT), prefix=prefix, since=since)
+            page = self._await_page(selection) if is_at_end else self._page(selection)
+
+    def _start_after_trim(self, selection: Selection, page: SelectedPage) -> int:
+        """Return the oldest revision if all trimmed entries are too old for the selection, or raise TrimmedError."""
+        if selection.since:
+            page = self._page(Selection(0, limit=1))
+            if page.entries and page.entries[0].time < selection.since:
+                return page.entries[0].revision
+        raise TrimmedError(page.first_revision)
+
+    def stream(
+        self, name: str, version: int | None, *, backwards: bool, limit: int | None, follow: bool
+    ) -> Iterator[Entry]:
+        """Yield a stream's entries from this version on. None is version 1, or the last version with `backwards`."""
+        left = END_SLOT if limit is None else limit
+        # To a node, position 0 of a backwards read is the last version.
+        position = version or (0 if backwards else 1)
+        selection = Selection(position, min(left, _PAGE_ENTRY_COUNT), name, backwards)
+        page = self._first_page(selection, "a stream")
+        while left:
+            if page.is_trimmed or (backwards and _reaches_trimmed(page, left)):
+                raise TrimmedError(page.first_revision, name, page.first_version)
+            yield from page.entries
+            left -= len(page.entries)
+            is_at_end = not page.next_position
+            if not left or (is_at_end and not follow):
+                return
+            position = page.next_position or max(position, page.last_version + 1)
+            selection = Selection(position, min(left, _PAGE_ENTRY_COUNT), name, backwards)
+            page = self._await_page(selection) if is_at_end else self._page(selection)
+
+    def last_version(self, name: str) -> int:
+        """Return the last version of a stream, without fetching an entry."""
+        return self._first_page(Selection(END_SLOT, stream=name), "a stream").last_version
+
+    def _first_page(self, selection: Selection, feature: str) -> SelectedPage:
+        """Return the first page. Raises RejectedError if the cluster runs a release that lacks the feature."""
+        engine = self._thread.engine
+        if engine.connection.release < STREAM_RELEASE:
+            # Every response reports the release, so a new client needs no leader if the upgrade is finalized.
+            self._log_reader.probe(self._node, self._timeout)
+            self._thread.run(engine.leaders.require_release, STREAM_RELEASE, feature, self._timeout)
+        return self._confirmed_page(selection)
+
+    def _confirmed_page(self, selection: Selection) -> SelectedPage:
+        """Return a page that a quorum confirms, or one node's page if no quorum is needed or available."""
+        if self._node and not self._needs_quorum:
+            return self._page(selection)
+        budget = TimeBudget(self._timeout)
+        request = ReadSelection(0, selection)
+        page = self._log_reader.confirmed(request, self._node, self._timeout, needs_quorum=self._needs_quorum)
+        self._due = time.monotonic() + QUIET_SECONDS
+        if isinstance(page, SelectedPage):
+            self._has_warned = False
+            self._source = ""  # That node may be partitioned, so it must show that it has caught up.
+            return self._noted(page)
+        page = self._page(selection, budget)
+        if not self._has_warned:  # A following reader warns once for each loss of quorum.
+            warn_no_quorum()
+            self._has_warned = True
+        return page
+
+    def _page(self, selection: Selection, budget: TimeBudget | None = None) -> SelectedPage:
+        """Return a page from a node that has everything that this read, and by default this client, has seen."""
+        budget = budget or TimeBudget(self._timeout)
+        wanted_end = self._end_revision if self._node else max(self._end_revision, self._reads.seen_revision + 1)
+        pause = 0.0
+        while True:
+            # The read gets the remaining budget, but at least enough time for one page.
+            seconds = max(budget.left, min(self._timeout, PAGE_SECONDS))
+            if self._timeout >= FOREVER_SECONDS:
+                seconds = self._timeout
+            self._source, page = read_within(self._thread, seconds, partial(self._any_page, selection))
+            if page.end_revision >= wanted_end:
+                return self._noted(page)
+            self._log_reader.give_up_on(self._source, f"revision {wanted_end - 1}", budget.left, budget)
+            self._thread.pause(pause)
+            pause = PAUSE_SECONDS
+
+    def _any_page(self, selection: Selection, seconds: float) -> tuple[str, SelectedPage]:
+        request = ReadSelection(secrets.randbits(60), selection)
+        return self._thread.run(lambda: self._reads.read_page(LOG, request, SelectedPage, self._node, seconds))
+
+    def _await_page(self, selection: Selection) -> SelectedPage:
+        """Wait briefly for a new entry of the selection, and return the next page, which may be empty."""
+        if self._source:
+            if self._poll is None or self._poll.selection != selection:
+                self._poll = ReadSelection(secrets.randbits(60), selection, waits=True)
+            page = self._thread.run(self._reads.await_page, self._source, LOG, self._poll, PAGE_SECONDS)
+            if isinstance(page, SelectedPage):
+                return self._noted(page)
+        # The node may be down or partitioned.
+        return self._confirmed_page(selection) if time.monotonic() >= self._due else self._page(selection)
+
+    def _noted(self, page: SelectedPage) -> SelectedPage:
+        if page.end_revision > self._end_revision:  # A node whose log grows is not partitioned.
+            self._end_revision = page.end_revision
+            self._due = time.monotonic() + QUIET_SECONDS
+        return page
+
+
+def _reaches_trimmed(page: SelectedPage, count: int) -> bool:
+    """Return whether reading `count` entries backwards, beginning with this page, would need a trimmed version."""
+    kept_count = page.entries[0].version - page.first_version + 1 if page.entries else 0
+    return page.first_version > 1 and count > kept_count
