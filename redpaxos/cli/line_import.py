@@ -32,6 +32,7 @@ class _Tally:
         self.skipped_count = 0
         self.first_revision: int | None = None
         self.last_revision: int | None = None
+        self.last_version: int | None = None
         self._start_revision = start_revision  # Entries below it are from an earlier run.
         self._advance = advance
 
@@ -46,6 +47,7 @@ class _Tally:
                 return
             self.pending.popleft()
             self.last_revision = future.result().revision
+            self.last_version = future.result().version
             self.first_revision = self.first_revision or self.last_revision
             if self.last_revision < self._start_revision:
                 self.skipped_count += 1
@@ -55,7 +57,15 @@ class _Tally:
 
 
 def import_lines(
-    path: str, import_id: str | None, if_last_revision: int | None, cluster: Cluster, timeout: float, *, as_json: bool
+    path: str,
+    import_id: str | None,
+    if_last_revision: int | None,
+    cluster: Cluster,
+    timeout: float,
+    *,
+    stream_name: str | None = None,
+    if_version: int | None = None,
+    as_json: bool,
 ) -> int:
     """Append the file's lines, print a summary, and return the exit code.
 
@@ -74,7 +84,13 @@ def import_lines(
                 import_id = secrets.token_hex(16)
                 say(f"if this import stops, resume it with --id {import_id}")  # Print now, in case of a kill.
             resume = f"repeat the command with --id {import_id} to resume without duplicates"
-            producer = client.producer(id=import_id, if_last_revision=if_last_revision, timeout=timeout)
+            producer = client.producer(
+                id=import_id,
+                stream=stream_name,
+                if_version=if_version,
+                if_last_revision=if_last_revision,
+                timeout=timeout,
+            )
             try:
                 with _progress_bar(total) as advance:
                     tally = _Tally(start_revision, advance)
@@ -88,9 +104,13 @@ def import_lines(
             except RedpaxosError as error:
                 tally.collect()
                 where = thread_of(client).where
-                say(_failure(error, tally.pending[0][0], import_id, where, resume) if tally.pending else str(error))
+                is_other_stream = isinstance(error, IdUsedError) and error.decision.stream != (stream_name or "")
+                if is_other_stream:
+                    say(f"{error}; resume with the same --stream, or choose another --id to import all lines")
+                else:
+                    say(_failure(error, tally.pending[0][0], import_id, where, resume) if tally.pending else str(error))
                 return exit_code_of(error) or ExitCode.NOT_DONE
-    _print_summary(tally, import_id, as_json=as_json)
+    _print_summary(tally, import_id, stream_name, as_json=as_json)
     return ExitCode.DONE
 
 
@@ -160,7 +180,7 @@ def _failure(error: RedpaxosError, line: int, import_id: str, where: str, resume
     return stopped if isinstance(error, RejectedError) else f"{stopped}; {resume}"
 
 
-def _print_summary(tally: _Tally, import_id: str, *, as_json: bool) -> None:
+def _print_summary(tally: _Tally, import_id: str, stream_name: str | None, *, as_json: bool) -> None:
     record = {
         "id": import_id,
         "appended": tally.appended_count,
@@ -173,4 +193,8 @@ def _print_summary(tally: _Tally, import_id: str, *, as_json: bool) -> None:
         text += f", skipped {tally.skipped_count} imported earlier with id {import_id}"
     if tally.last_revision is not None:
         text += f"; the last is at revision {tally.last_revision}"
+    if stream_name is not None:
+        record |= {"stream": stream_name, "last_version": tally.last_version}
+    if tally.last_version:
+        text += f", version {tally.last_version} of stream {stream_name}"
     print_result(record, text, as_json=as_json)

@@ -6,6 +6,8 @@ An option's value comes from the command line, the environment, the configuratio
 import functools
 import math
 from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
 
@@ -154,6 +156,19 @@ class Name(Text):
         return text
 
 
+class StreamName(Name):
+    """The name of a stream, or a prefix of names."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        """Return the name, or fail if it is empty or too long."""
+        from redpaxos.paxos.published.streams import STREAM_CHARACTERS
+
+        name = super().convert(value, param, ctx)
+        if not 0 < len(name) <= STREAM_CHARACTERS:
+            self.fail(f"expected 1 to {STREAM_CHARACTERS} characters, found {len(name)}", param, ctx)
+        return name
+
+
 class Urls(click.types.StringParamType):
     """The URLs of servers."""
 
@@ -213,6 +228,23 @@ class Seconds(click.types.FloatParamType):
             expected = f"a number of seconds {limit}, or a duration such as {DURATION_EXAMPLES}"
             self.fail(f"{value!r} is not {expected}", param, ctx)
         return min(seconds, _LONGEST_SECONDS)
+
+
+class Since(click.types.StringParamType):
+    """A point in time: a duration before now, such as 1h, or an ISO 8601 time, which is local unless it has a zone."""
+
+    name = "time"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        """Return the time as an aware datetime, or fail if the text has neither form."""
+        # A bare number could be seconds ago, a Unix time or a date without dashes.
+        with suppress(ValueError, OverflowError):
+            if "-" in value[1:]:
+                return datetime.fromisoformat(value).astimezone(UTC)
+            if value[-1:].isalpha() and parse_duration(value) >= 0:
+                return datetime.now(UTC) - timedelta(seconds=parse_duration(value))
+        expected = "a duration with a unit, such as 1h, or a time such as 2030-01-31T09:00:00Z"
+        raise click.BadParameter(f"{value!r} is not {expected}", ctx, param)
 
 
 class LogLevel(click.types.StringParamType):

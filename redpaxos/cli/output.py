@@ -56,6 +56,7 @@ def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
     """Print the outcome of `propose` or `decide`. The JSON form has the keys of a `chosen` message, plus `mine`."""
     from msgspec import Raw
 
+    from redpaxos.decisions import EPOCH, MILLISECOND
     from redpaxos.paxos.groups import decree_name
 
     name = decree_name(group)
@@ -66,6 +67,10 @@ def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
             record["decree"] = name
         if decision.count:
             record["count"] = decision.count
+        if decision.time:
+            record["time"] = (decision.time - EPOCH) // MILLISECOND
+        if decision.stream:
+            record |= {"stream": decision.stream, "version": decision.version}
         record["mine"] = decision.mine
         print_json(record)
         return
@@ -74,11 +79,13 @@ def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
     if name:
         print_value(f"{name} is ", value, ballot + (", this proposal" if decision.mine else ""))
     else:
-        print_value(numbered(decision.revision), value, ballot)
+        stream = f"  {stream_text(decision.stream, decision.version)}" if decision.stream else ""
+        print_value(numbered(decision.revision), value, ballot + stream)
 
 
 def print_entry(group: str, entry: "Entry", *, as_json: bool) -> None:
     """Print one entry of the log. The JSON form is identical to the message on the `chosen` channel."""
+    from redpaxos.decisions import to_datetime
     from redpaxos.paxos.published.channels import chosen_text
 
     if as_json:
@@ -87,7 +94,16 @@ def print_entry(group: str, entry: "Entry", *, as_json: bool) -> None:
     notes = f"ballot {ballot_text(entry.ballot)}" + (f"  id {entry.id}" if entry.id else "")
     if entry.count:
         notes += f"  batch of {entry.count}"
+    if entry.stream:
+        notes += f"  {stream_text(entry.stream, entry.version)}"
+    if entry.time:
+        notes += f"  {to_datetime(entry.time).isoformat(timespec='milliseconds').replace('+00:00', 'Z')}"
     print_value(numbered(entry.revision), entry.value.decode(), notes)
+
+
+def stream_text(stream: str, version: int) -> str:
+    """Return the note about an entry's place in its stream."""
+    return f"stream {stream}  version {version}"
 
 
 def numbered(number: int) -> Part:

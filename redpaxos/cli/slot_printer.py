@@ -15,7 +15,7 @@ from typing import Any, assert_never
 
 import msgspec
 
-from redpaxos.cli.output import ballot_text, numbered, print_json, print_value
+from redpaxos.cli.output import ballot_text, numbered, print_json, print_value, stream_text
 from redpaxos.paxos.machines.classes.replicated import describe_call
 from redpaxos.paxos.machines.kv import messages as kv
 from redpaxos.paxos.values import CloseSession, DigestRequest, ExpireSession, MajorityDigest, OpenSession, Operations
@@ -53,12 +53,13 @@ class SlotPrinter:
             yield {"kind": "noop"}
         for action in logged.actions:
             match action:
-                case LoggedCommand(revision, command_id, value):
+                case LoggedCommand(revision, command_id, value, stream, version):
                     yield {
                         "kind": "value",
                         "revision": revision or None,  # A duplicate or rejected command has none.
                         "id": command_id or None,
                         "value": msgspec.Raw(value),
+                        **({"stream": stream, "version": version} if stream else {}),
                     }
                 case OpenSession(client, _, expiry_milliseconds):
                     if self._opened_count is not None:
@@ -125,6 +126,8 @@ def _text(record: dict[str, Any]) -> tuple[str, list[str]]:
             notes = [f"revision {revision}" if revision else "its id was already in the log, or a condition failed"]
             if command_id:
                 notes.append(f"id {command_id}")
+            if "stream" in record:
+                notes.append(stream_text(record["stream"], record["version"]))
             return bytes(value).decode(), notes
         case {"kind": "open", "session": session, "client": client, "expiry_seconds": seconds}:
             notes = [f"session {session}"] if session else []

@@ -7,7 +7,7 @@ tests/diagrams.md, the transcripts of the scripted schedules, the counterexample
 
 import itertools
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import assert_never
 
 from msgspec import Struct
@@ -302,12 +302,25 @@ def _command(command: Command | Append) -> str:
     values = _values(command.values)
     if isinstance(command, Command):
         return values
+    if command.parts:
+        values = ", ".join(_parts(command))
     words = [f"batch({values})" if command.is_batch else values]
     if command.if_last_revision is not None:
         words.append(f"if last revision {command.if_last_revision}")
     if command.after:
         words.append(f"after {command.after}")
     return " ".join(words)
+
+
+def _parts(append: Append) -> Iterator[str]:
+    """Describe each part of an append. Versions are assigned on execution, so only a condition can be shown."""
+    start = 0
+    for part in append.parts[:_SHOWN_VALUE_COUNT]:
+        condition = "" if part.if_version is None else f" if version {part.if_version}"
+        yield f"{_values(append.values[start : start + part.count])} to stream {part.stream}{condition}"
+        start += part.count
+    if len(append.parts) > _SHOWN_VALUE_COUNT:
+        yield f"{len(append.parts) - _SHOWN_VALUE_COUNT} more streams"
 
 
 def _values(values: Sequence[bytes]) -> str:

@@ -28,7 +28,7 @@ from tests.servers import RedisServer
 
 pytestmark = pytest.mark.server
 
-CHANNEL_KEYS = ["group", "slot", "revision", "id", "value", "ballot"]
+CHANNEL_KEYS = ["group", "slot", "revision", "id", "value", "ballot", "time"]
 # By default, `status` considers a node unresponsive after one second. It returns as soon as all have responded.
 STATUS = ("status", "--timeout", str(DEADLINE_SECONDS))
 

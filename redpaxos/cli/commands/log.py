@@ -3,6 +3,7 @@
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, TypeVar
@@ -11,7 +12,7 @@ import click
 
 from redpaxos.cli.commands import client_options, node_option
 from redpaxos.cli.exit_codes import say
-from redpaxos.cli.options import Cluster, Position, with_client_log
+from redpaxos.cli.options import Cluster, Position, Since, StreamName, with_client_log
 from redpaxos.cli.output import print_entry, print_result
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, OtherClusterError
@@ -27,6 +28,12 @@ _quorum_option = click.option(
     "--require-quorum",
     is_flag=True,
     help="Exit with 4, instead of warning, if no quorum confirms the end of the log.",
+)
+_stream_option = click.option(
+    "--stream", type=StreamName(), metavar="NAME", help="Print only this stream. --from is then a version."
+)
+_prefix_option = click.option(
+    "--prefix", type=StreamName(), metavar="TEXT", help="Print only the streams whose names begin with this text."
 )
 
 
@@ -47,33 +54,64 @@ def log() -> None:
     metavar="REVISION",
     help="Start at this revision.  [default: the oldest retained]",
 )
+@_stream_option
+@_prefix_option
+@click.option(
+    "--since",
+    type=Since(),
+    metavar="TIME",
+    help="Skip entries older than this: a duration such as 1h, or a time such as 2030-01-31T09:00:00Z.",
+)
 @node_option
 @_quorum_option
 @client_options()
 def show(
-    *, from_revision: int | None, node: str, require_quorum: bool, cluster: Cluster, timeout: float, as_json: bool
+    *,
+    from_revision: int | None,
+    stream: str | None,
+    prefix: str | None,
+    since: datetime | None,
+    node: str,
+    require_quorum: bool,
+    cluster: Cluster,
+    timeout: float,
+    as_json: bool,
 ) -> None:
     """Print the proposed values in the log.
 
-    Prints the revision, value and ballot of each retained entry that was chosen before the command started. The first
-    entry of a batch also has the batch's size.
+    Prints the revision, value, ballot and time (in UTC) of each retained entry that was chosen before the command
+    started. The first entry of a batch also has the batch's size, and an entry of a stream has its stream and version.
+
+    \b
+    Example:
+      redpaxos log show --stream account/ann
+      redpaxos log show --prefix account/ --since 1h
 
     If no quorum confirms the end of the log, prints what one node has and warns on standard error. With --node, prints
     that node's view without waiting for a quorum.
     """
     from redpaxos.paxos.groups import LOG
+    from redpaxos.rpc.arguments import checked_since
     from redpaxos.rpc.log_reader import skip_trimmed
 
+    _check_selection(stream, prefix)
     with _reading(cluster) as client:
-        read = partial(client.entries, node=node, needs_quorum=require_quorum, timeout=timeout)
+        select = client.stream(stream).entries if stream else partial(client.entries, prefix=prefix or "", since=since)
+        read = partial(select, node=node, needs_quorum=require_quorum, timeout=timeout)
         if from_revision:
-            _say_if_beyond_end(client, from_revision, node, timeout, needs_quorum=require_quorum)
+            if not stream:
+                _say_if_beyond_end(client, from_revision, node, timeout, needs_quorum=require_quorum)
             entries: Iterator[Entry] = read(from_revision)
+        elif stream or since:
+            # Starting at 1 mentions a trim only if it may have removed a selected entry.
+            entries = skip_trimmed(partial(_read_from_beginning, read, stream), 1)
         else:
             first = client.first_revision(node=node, needs_quorum=require_quorum, timeout=timeout)
-            entries = skip_trimmed(partial(_read_from_beginning, read), first)
+            entries = skip_trimmed(partial(_read_from_beginning, read, None), first)
+        first_time = checked_since(since) if since else 0
         for entry in entries:
-            print_entry(LOG, entry, as_json=as_json)
+            if entry.time >= first_time:  # A node does not filter a stream by time.
+                print_entry(LOG, entry, as_json=as_json)
 
 
 @log.command(cls=CheckedCommand)
@@ -84,28 +122,45 @@ def show(
     metavar="REVISION",
     help=f"First revision.  [default: the last {_TAIL_COUNT}]",
 )
+@_stream_option
+@_prefix_option
 @node_option
 @client_options()
 @with_client_log
-def tail(*, from_revision: int | None, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:
+def tail(
+    *,
+    from_revision: int | None,
+    stream: str | None,
+    prefix: str | None,
+    node: str,
+    cluster: Cluster,
+    timeout: float,
+    as_json: bool,
+) -> None:
     """Print the latest log entries, then follow new ones.
 
-    Prints the revision, value and ballot of each entry, in order and exactly once. If the log has not reached --from
-    yet, waits for it.
+    Prints each entry as `log show` does, in order and exactly once. If the log has not reached --from yet, waits for
+    it. With --prefix, the default start is still among the last entries of the whole log.
 
     Runs until Ctrl-C. Once started, it waits out an outage of Redis or the cluster and resumes where it left off.
     """
     from redpaxos.paxos.groups import LOG
     from redpaxos.rpc.log_reader import skip_trimmed
 
+    _check_selection(stream, prefix)
     with _reading(cluster) as client:
-        first = from_revision or max(
-            client.first_revision(node=node, timeout=timeout),
-            client.end_revision(node=node, timeout=timeout) - _TAIL_COUNT,
-        )
-        _say_if_beyond_end(client, first, node, timeout)
-        read = partial(client.entries, follow=True, node=node, timeout=timeout)
-        follow = partial(follow_with_retries, read, place=lambda entry: entry.revision)
+        if stream:
+            last_version = client.stream(stream).last_version(node=node, timeout=timeout)
+            first = from_revision or max(1, last_version + 1 - _TAIL_COUNT)
+        else:
+            first = from_revision or max(
+                client.first_revision(node=node, timeout=timeout),
+                client.end_revision(node=node, timeout=timeout) - _TAIL_COUNT,
+            )
+            _say_if_beyond_end(client, first, node, timeout)
+        select = client.stream(stream).entries if stream else partial(client.entries, prefix=prefix or "")
+        read = partial(select, follow=True, node=node, timeout=timeout)
+        follow = partial(follow_with_retries, read, place=lambda entry: entry.version if stream else entry.revision)
         for entry in follow(first) if from_revision else skip_trimmed(follow, first):
             print_entry(LOG, entry, as_json=as_json)
 
@@ -196,12 +251,18 @@ def _reading(cluster: Cluster) -> Iterator["Client"]:
         log_reader.log.removeHandler(handler)
 
 
-def _read_from_beginning(read: Callable[[int], Iterator["Entry"]], first_revision: int) -> Iterator["Entry"]:
-    """Yield the whole log. If it is trimmed, print its first revision, but only after the first read has succeeded."""
-    entries = read(first_revision)
+def _check_selection(stream: str | None, prefix: str | None) -> None:
+    if stream and prefix:
+        raise click.UsageError("--stream cannot be combined with --prefix")
+
+
+def _read_from_beginning(read: Callable[[int], Iterator["Entry"]], stream: str | None, first: int) -> Iterator["Entry"]:
+    """Yield the whole log or stream. If it is trimmed, print where it begins, once the first read has succeeded."""
+    entries = read(first)
     first_entries = list(islice(entries, 1))
-    if first_revision > 1:
-        say(f"the log begins at revision {first_revision}: earlier entries are trimmed")
+    if first > 1:
+        beginning = f"stream {stream} begins at version" if stream else "the log begins at revision"
+        say(f"{beginning} {first}: earlier entries are trimmed")
     yield from chain(first_entries, entries)
 
 

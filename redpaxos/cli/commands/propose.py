@@ -10,7 +10,7 @@ import click
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.input import value_of
-from redpaxos.cli.options import Cluster, FilePath, Name
+from redpaxos.cli.options import Cluster, FilePath, Name, StreamName
 from redpaxos.cli.output import print_decision
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import IdUsedError, UndecidedError
@@ -32,6 +32,13 @@ _string_option = click.option(
 @click.command(cls=CheckedCommand)
 @click.argument("value", required=False)
 @click.option("--lines", type=FilePath(), metavar="FILE", help="Append each line of a JSON Lines file, or - for stdin.")
+@click.option("--stream", type=StreamName(), metavar="NAME", help="Append to this stream.")
+@click.option(
+    "--if-version",
+    type=click.IntRange(0, 2**62 - 1),
+    metavar="N",
+    help="Append only if the stream's last entry has this version; 0 if it has never had one.",
+)
 @click.option(
     "--if-last-revision",
     type=click.IntRange(0, 2**62 - 1),
@@ -45,6 +52,8 @@ def propose(
     *,
     value: str | None,
     lines: str | None,
+    stream: str | None,
+    if_version: int | None,
     if_last_revision: int | None,
     request_id: str | None,
     as_string: bool,
@@ -57,6 +66,7 @@ def propose(
     \b
     Example:
       redpaxos propose '{"order": 42}' --id order-42
+      redpaxos propose '{"amount": 5}' --stream account/ann --if-version 0
       redpaxos propose --lines orders.jsonl
 
     Valid JSON is sent unchanged, and other text as a string: 42 is a number, while '"42"' and hello are strings. Use -
@@ -65,24 +75,38 @@ def propose(
     A chosen value cannot be undone, so likely mistakes are rejected unless you add --string: an empty value, invalid
     JSON that starts with {, [ or ", and JSON after a comment or in a code fence.
 
-    If --id was already used for a different value, prints that value, appends nothing and exits with 3. A conflict with
-    --if-last-revision also exits with 3. Exits with 4 if nothing was appended, and with 5 if the outcome is unknown.
-    With -o json, prints the fields group, slot, revision, id, value, ballot and mine.
+    If --id was already used for a different value or stream, prints that entry, appends nothing and exits with 3. A
+    conflict with --if-version or --if-last-revision also exits with 3. Exits with 4 if nothing was appended, and with 5
+    if the outcome is unknown. With -o json, prints the fields group, slot, revision, id, value, ballot, time and mine,
+    and for a stream also stream and version.
 
     --lines appends one JSON value for each line, in order, and ignores blank lines. Repeat the command to resume: it
     skips the lines that were imported with the same --id, which defaults to the file's name, and exits with 3 if one of
-    them has changed. An invalid line exits with 2, for a file before anything is appended. With --if-last-revision, it
-    stops as soon as another writer appends. With -o json, prints id, appended, skipped, first_revision and
-    last_revision.
+    them has changed. An invalid line exits with 2, for a file before anything is appended. With a condition, it stops
+    as soon as another writer appends. With -o json, prints id, appended, skipped, first_revision and last_revision, and
+    for a stream also stream and last_version.
     """
     from redpaxos.paxos.groups import LOG
 
+    if stream is None and if_version is not None:
+        raise click.UsageError("--if-version needs --stream")
+    if stream is not None and if_last_revision is not None:
+        raise click.UsageError("--stream cannot be combined with --if-last-revision: use --if-version")
     if lines is not None:
         from redpaxos.cli.line_import import import_lines
 
         if value is not None or as_string:
             raise click.UsageError("--lines cannot be combined with VALUE or --string")
-        return import_lines(lines, request_id, if_last_revision, cluster, timeout, as_json=as_json)
+        return import_lines(
+            lines,
+            request_id,
+            if_last_revision,
+            cluster,
+            timeout,
+            stream_name=stream,
+            if_version=if_version,
+            as_json=as_json,
+        )
     if value is None:
         raise click.UsageError("Missing argument 'VALUE'.")
     proposal = value_of(value, sys.stdin.buffer, as_string=as_string)
@@ -91,9 +115,15 @@ def propose(
     code = ExitCode.DONE
     with cluster.connect() as client, _repeatable(request_id):
         try:
-            decision = client.propose(proposal, id=request_id, if_last_revision=if_last_revision, timeout=timeout)
+            if stream is None:
+                decision = client.propose(proposal, id=request_id, if_last_revision=if_last_revision, timeout=timeout)
+            else:
+                [decision] = client.stream(stream).append(
+                    proposal, if_version=if_version, id=request_id, timeout=timeout
+                )
         except IdUsedError as error:
-            say(f"id {request_id} was already used for another value, which is printed; VALUE was not appended")
+            other = "value" if error.decision.stream == (stream or "") else "entry"
+            say(f"id {request_id} was already used for another {other}, which is printed; VALUE was not appended")
             decision = error.decision
             code = ExitCode.NO
     print_decision(LOG, decision, as_json=as_json)
