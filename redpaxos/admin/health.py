@@ -333,6 +333,9 @@ class Health:
                 return f"it has no quorum, because it rejects messages from {_names(own.refused_members)}: {reason}"
             if self.leader:
                 return f"it receives nothing from the leader {self.leader}: check that they share a Redis server"
+        # A learner that has never followed a leader does not know how much of the log it lacks.
+        elif self.leader and own.leader_change_count == 0:
+            return f"it receives nothing from the leader {self.leader}: check that they share a Redis server"
         return "it has just started, and is waiting for a leader" if own.up_seconds < _LISTEN_SECONDS else ""
 
     def why_unhealthy(self, name: str) -> str:

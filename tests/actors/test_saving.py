@@ -9,7 +9,7 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import DamagedStateError, LogDiffersError, NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
-from redpaxos.paxos.messages.wire import Decided
+from redpaxos.paxos.messages.wire import Decided, Heartbeat
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Truncated
@@ -142,3 +142,18 @@ def test_the_only_member_keeps_its_snapshot_even_if_learners_outvote_it(member: 
 
 def _fail(part: object, can_restore: object = None) -> None:
     raise StorageError("no space left on device")
+
+
+def test_a_replica_reports_that_it_is_complete_only_once_the_required_slots_are_synced(monkeypatch) -> None:
+    stage = Stage(LearnerCycle)
+    stage.put("n2", Heartbeat(BALLOT, 1), target="everyone")
+    stage.drain()
+    assert stage.actor.report()["required_slots"] == 1
+    stage.put("n2", Decided(BALLOT, 0, VALUE), target="learners")
+    stage.drain()
+    syncs = []
+    write = stage.storage.write
+    monkeypatch.setattr(stage.storage, "write", lambda records, sync: (syncs.append(sync), write(records, sync=sync)))
+    for _ in range(2):
+        assert "required_slots" not in stage.actor.report()
+    assert syncs.count(True) == 1

@@ -4,15 +4,21 @@ import io
 import sqlite3
 import subprocess
 import sys
-from contextlib import closing
+from contextlib import ExitStack, closing
+from functools import partial
 from pathlib import Path
+from typing import Any
 
 import pytest
 
+from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.errors import IdUsedError
+from redpaxos.node import Node, NodeConfig
+from redpaxos.paxos.settings import Settings
+from redpaxos.transport.open import open_transport
 from tests.integration.cluster import Cluster, eventually
 from tests.servers import RedisServer
 
@@ -48,12 +54,12 @@ def test_a_new_proposer_takes_over_from_a_learner_after_the_acceptors_have_dropp
         assert max(vote_count(cluster, node) for node in ACCEPTORS) < 150
         cluster.kill("p1")
         cluster.start(roles="acceptor")
-        eventually(lambda: "only 1 of the 2 needed nodes with that data" in warnings_of_status(cluster))
+        eventually(lambda: "only 1 of the 2 needed complete copies" in warnings_of_status(cluster))
         cluster.start("p2", roles="proposer")
         assert client.propose("next", timeout=40).revision == last.revision + 1
         assert client.propose("first", id="first").revision == first.revision
         assert client.kv.get("key").value == b"value"
-        eventually(lambda: "needed nodes" not in warnings_of_status(cluster))
+        eventually(lambda: "needed complete copies" not in warnings_of_status(cluster))
 
 
 @pytest.mark.slow
@@ -81,3 +87,32 @@ def test_a_backup_of_a_compacted_log_keeps_revisions_and_ids(tmp_path: Path) -> 
         with pytest.raises(IdUsedError):
             client.propose_many([0, 1, 9, 3, 4], id="batch")
         assert client.propose("next").revision == last.revision + 1
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.parametrize("on_disk", [(), ("l9",)], ids=["no replica on disk", "one replica on disk"])
+def test_acceptors_keep_their_votes_while_replicas_are_in_memory(tmp_path: Path, on_disk: tuple[str, ...]) -> None:
+    limits: dict[str, Any] = {"kept_log_bytes": 1000, "snapshot_bytes": 1000}
+    with RedisServer() as server, Cluster(server, tmp_path, ACCEPTORS) as cluster, cluster.client() as client:
+        cluster.configure(**limits, election_timeout_seconds=1.0)
+        cluster.start(roles="acceptor")
+        for node in on_disk:
+            cluster.start(node, roles="learner")
+        with ExitStack() as actors:
+            for name, role in (("l1", "learner"), ("p1", "proposer")):
+                config = NodeConfig(name, cluster.name, ACCEPTORS, roles=(role,), settings=Settings(**limits))
+                store = MemoryStorage(cluster.name, name)
+                node = Node(config, partial(open_transport, cluster.url), lambda _, store=store: store)
+                actors.callback(node.stop)
+                node.start()
+            client.kv.put("key", b"value", timeout=40)
+            for number in range(200):
+                client.propose(number)
+            eventually(lambda: "so their disks grow" in warnings_of_status(cluster))
+            assert "p1 runs in memory" in warnings_of_status(cluster)
+        for node in on_disk:
+            cluster.kill(node)
+        cluster.start("p2", roles="proposer")
+        assert client.kv.get("key", timeout=40).value == b"value"
+        assert [entry.value for entry in client.log(1, needs_quorum=True)] == list(range(200))

@@ -63,3 +63,7 @@ def test_acceptors_in_memory_and_an_empty_log_get_no_warning():
     in_memory = {"is_in_memory": True}
     assert not replica_warnings(cluster(acceptors=in_memory, learner=in_memory))
     assert not replica_warnings(cluster(proposer={"slots": 0}, learner=in_memory | {"slots": 0}))
+
+
+def test_a_learner_that_has_never_heard_the_leader_fails_the_check():
+    assert "receives nothing from the leader p1" in cluster(learner={"leader_change_count": 0}).why_unhealthy("l1")

@@ -7,6 +7,7 @@ replicas           compares the state of all replicas
 runners            compares the object of a replicated class with its stored state
 objects            finds where two objects of a replicated class differ
 leases             checks that sessions and keys last as long as promised
+durability         counts the disks that hold the slots whose votes are deleted
 facts              the durable votes, and the values that they have chosen
 incarnations       tracks which copies of a store are stale, and whether each quorum had a witness
 message_checker    compares the messages of nodes with the facts

@@ -16,6 +16,7 @@
   ballots for decrees.
 - one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same commands.
   An append adds all its values if its conditions hold at its position in the log, and otherwise none.
+- durability: Acknowledged entries survive the tolerated number of lost disks (durability.py).
 - damage: A repaired row has the chosen value. runs/damage.py checks that damage is found and repaired in time.
 - one state: After the same slot, all replicas have the same digest and the sessions that follow from the log.
 - whole change: The log records every change made by a method of a replicated class (runners.py).
@@ -134,6 +135,8 @@ class Invariants:
         self._rolled_back_nodes: set[str] = set()
         # How often nodes truncated the log.
         self.truncation_count = 0
+        # Called with the records that have become durable, after they were checked here.
+        self.on_durable: Callable[[Disk, Sequence[Record]], None] = lambda disk, records: None
 
     def fail(self, invariant: str, text: str) -> None:
         """Record the first violation, which ends the run."""
@@ -219,6 +222,7 @@ class Invariants:
                     self._remember(disk, record)
                 case _:
                     pass
+        self.on_durable(disk, records)
 
     def _remember(self, disk: Disk, record: PeerStore) -> None:
         """Record that a disk has registered a peer's store or stored a membership. Both are `PeerStore` records."""

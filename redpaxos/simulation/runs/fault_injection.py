@@ -29,6 +29,7 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     LINKS,
     OUTAGES,
     REPLACED,
+    RETIRED,
     SECOND_BOOTSTRAP,
     SNAPSHOT_LOST,
     Pair,
@@ -109,8 +110,8 @@ class Nemesis:
         }
 
     def schedule_faults(self) -> None:
-        """Schedule the recovery phase, and all faults except those of member_changes.py."""
-        for fault in (fault for fault in self._plan.faults if fault.kind not in MEMBER_CHANGES):
+        """Schedule the recovery phase, and all faults except those of member_changes.py and retirements.py."""
+        for fault in (fault for fault in self._plan.faults if fault.kind not in (*MEMBER_CHANGES, RETIRED)):
             self._world.at(fault.at, partial(self._inject, fault))
         if self._plan.calm_seconds:
             self._world.at(self._plan.chaos_seconds, self.begin_recovery)

@@ -19,6 +19,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, encode
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.simulation.checkers.durability import DurabilityChecker
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.histories import judge
 from redpaxos.simulation.checkers.invariants import Invariants, Violation, place_of
@@ -32,6 +33,7 @@ from redpaxos.simulation.runs.copies import Copies
 from redpaxos.simulation.runs.damage import LatentDamage
 from redpaxos.simulation.runs.fault_injection import Nemesis
 from redpaxos.simulation.runs.member_changes import MemberChanges
+from redpaxos.simulation.runs.retirements import Retirements
 from redpaxos.simulation.runs.rounds import RoundNetwork, draw_rounds
 from redpaxos.simulation.scenarios.fault_kinds import LATENT
 from redpaxos.simulation.scenarios.limits import limits_in_recovery, overridden
@@ -127,6 +129,10 @@ class Simulation:
         changer = MembershipChanger(self.world, self.network, self.cluster.codec, self.invariants, self.nodes)
         self.nemesis.add_member = changer.add_member
         self._member_changes = MemberChanges(plan, self.cluster, self.nodes, changer)
+        self._durability = DurabilityChecker(self.invariants, self.cluster.quorum, self.nodes)
+        if plan.counts_copies:
+            self.invariants.on_durable = self._durability.durable
+        self._retirements = Retirements(plan, self.world, self.nodes, self._durability)
         self.clients = [
             SimulatedClient(client, self.world, self.network, self.cluster.codec, self.invariants)
             for client in plan.clients
@@ -207,6 +213,8 @@ class Simulation:
             self.invariants.fail(
                 "progress", f"the core made no progress within {self.plan.calm_seconds} s: {self._missing_progress()}"
             )
+        if must_progress and self.plan.counts_copies:
+            self._durability.read_entries()
         if must_progress and any(fault.kind in LATENT for fault in self.plan.faults):
             self._damage.settle(self._until)
         self._until(self.world.now + _FINAL_SECONDS, is_over=lambda: False)
@@ -220,6 +228,7 @@ class Simulation:
             self.invariants.given_ids = [bootstrap(self.nodes.values())]
         self.nemesis.schedule_faults()
         self._member_changes.start()
+        self._retirements.start()
         for node in self.nodes.values():
             node.start()
         for client in self.clients:

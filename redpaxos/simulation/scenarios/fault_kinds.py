@@ -43,6 +43,11 @@ JOINED = "member added"
 REMOVED = "member removed"
 RETURNED = "member returned"
 
+# A node is lost permanently with its stores, and a new proposer or learner may take its place.
+RETIRED = "node retired"
+COPY_RESTORED = "copy restored"
+MEMORY_LOST = "store in memory lost"
+
 # Faults that give nodes copies of their disks, or empty disks.
 REVERTED = "disks reverted"
 STOPPED_COPY = "directory restored"
@@ -118,6 +123,7 @@ FAULTS = {
     EMPTIED: "all nodes restart with empty disks, while the clients continue",
     SNAPSHOT_LOST: "a node restarts without the snapshot of its state machines",
     REPLACED: "a member is lost permanently, and a new node replaces it",
+    RETIRED: "a node is lost with its stores, within the tolerated number of disks, and a non-member is replaced",
     JOINED: "a new node joins the members",
     REMOVED: "a member is removed, while it runs or after it was lost",
     RETURNED: "a node joins under a current or former member's name, on empty disks",
@@ -178,6 +184,8 @@ CONSEQUENCES = {
     ),
     "former member refused": "a replaced member learned that it is no longer a member, and stopped",
     "old disk turned up": "a second process started on the old disks of a member that returned",
+    COPY_RESTORED: "the replacement of a proposer or learner on disk passed its health check",
+    MEMORY_LOST: "the process of a node without a disk ended",
     "log truncated": "a node truncated its log",
     "state lacked": (
         "a node started without its state, needed slots that were truncated, and got the state of another node"

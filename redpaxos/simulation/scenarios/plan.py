@@ -40,11 +40,13 @@ class NodePlan(Struct, frozen=True):
     # The longest time until the node processes a message that has arrived.
     lag_seconds: float = 0.0
     priority: int = 1
-    # The node is down until it becomes a member during the run.
+    # The node is down until it becomes a member, or replaces a proposer or learner, during the run.
     comes_later: bool = False
     # The release that the node offers. It offers the latest one if it starts at `upgraded_at` or later.
     release: int = 1
     upgraded_at: float | None = None
+    # Whether the node's stores are lost when its process ends.
+    is_in_memory: bool = False
 
 
 class LinkPlan(Struct, frozen=True):
@@ -182,6 +184,9 @@ class Plan(Struct, frozen=True):
     busy_chance: float = 0.0
     # Whether the object of a replicated class is reloaded from its stored form after each call.
     reloads_classes: bool = False
+    # Whether the run counts the copies of acknowledged entries (checkers/durability.py). Its members must not change,
+    # and only the faults of runs/retirements.py may lose or damage a disk.
+    counts_copies: bool = False
 
 
 def shortest_second_of(plan: Plan) -> float:

@@ -31,6 +31,7 @@ from redpaxos.simulation.scenarios.targeted.dueling_proposers import (
 )
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import with_ephemeral_keys, with_expiring_keys
 from redpaxos.simulation.scenarios.targeted.forgetting import with_forgetting, with_truncation
+from redpaxos.simulation.scenarios.targeted.layouts import spreading_roles
 from redpaxos.simulation.scenarios.targeted.members import with_member_changes, with_replacements
 from redpaxos.simulation.scenarios.targeted.networks import with_several_servers, with_slow_links
 from redpaxos.simulation.scenarios.targeted.quotas import with_quotas
@@ -90,9 +91,17 @@ def draw(seed: int) -> Plan:
         plan = draw_sequential(seed, has_copies=drawn < 0.07)
     elif drawn < 0.2:
         plan = _with_additions(draw_sequential(seed))
+    elif drawn > 0.985:
+        plan = draw_layout(seed)
     else:
         plan = _with_additions(_draw_kind(seed))
     return with_general_paths(plan)
+
+
+def draw_layout(seed: int) -> Plan:
+    """Draw a cluster with separate or mixed roles, which truncates its log while its replicas are replaced."""
+    rng = Random(f"layout {seed}")
+    return spreading_roles(draw_any(rng, seed), rng)
 
 
 def _with_additions(plan: Plan) -> Plan:

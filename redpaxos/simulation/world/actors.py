@@ -3,6 +3,7 @@
 Inline calls (actors/fast_path/) happen in the middle of the caller's step, so a power cut there crashes both actors.
 """
 
+import json
 from collections.abc import Callable
 from functools import cache, partial
 from random import Random
@@ -218,6 +219,19 @@ class ActorRunner:
             incarnation = self._node.incarnation
             for simulated_actor in waiting:
                 self._process(simulated_actor, incarnation)
+
+    def reports(self) -> list[dict[str, Any]]:
+        """Return each actor's status report as a client would decode it. A paused node does not respond."""
+        reports: list[dict[str, Any]] = []
+
+        def ask(simulated_actor: SimulatedActor) -> None:
+            reports.append(json.loads(json.dumps(simulated_actor.actor.report())))
+
+        for simulated_actor in self.actors:
+            # A report may sync the log, so the previous actor's report may have crashed the node.
+            if not self._is_paused and simulated_actor in self.actors:
+                self._run(simulated_actor, partial(ask, simulated_actor))
+        return reports
 
     def _offer(self, simulated_actor: SimulatedActor, channel: str, payload: bytes) -> None:
         """Offer a payload to the fast path if the actor could read it immediately. Otherwise queue it."""

@@ -9,6 +9,7 @@ _STANDALONE = "tests/unit/consensus/test_standalone_acceptor.py::"
 _PURGE = "tests/unit/replica/test_purge.py::"
 _BEHIND = _PURGE + "test_a_replica_that_is_behind_does_not_execute_what_is_left_and_gets_the_same_revisions"
 _KNOWN = "truncation: what is gone was chosen, and somebody has what it did"
+_DURABLE = "durability: acknowledged entries survive the tolerated number of lost disks"
 
 MUTANTS = (
     Mutant(
@@ -66,6 +67,22 @@ MUTANTS = (
         "pass",
         _KNOWN,
         _TRUNCATION + "test_the_snapshot_of_a_learner_that_has_gone_does_not_count",
+    ),
+    Mutant(
+        "a snapshot in memory counts as a copy",
+        "Truncation._report",
+        "self._is_in_memory",
+        "False",
+        _DURABLE,
+        _TRUNCATION + "test_a_proposer_in_memory_does_not_count_itself",
+    ),
+    Mutant(
+        "a replica that lacks deleted slots passes its health check",
+        "Health.why_incomplete",
+        "own.required_slots or own.slots < self._deleted_end",
+        "False",
+        _DURABLE,
+        "tests/monitoring/test_copies.py::test_a_replica_that_lacks_a_deleted_slot_is_not_ready_and_is_no_copy",
     ),
     Mutant(
         "the only member truncates on a snapshot that it has not read back",

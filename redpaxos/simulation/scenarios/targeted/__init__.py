@@ -12,5 +12,6 @@ networks           several Redis servers, which fail one by one, and links that 
 upgrades           nodes of two releases, and upgrades
 appends            conditional, batched and ordered appends
 damage             lost page writes, and bits that flip unnoticed in rows and keys
+layouts            separate and mixed roles, stores in memory, and replaced proposers and learners
 forgetting         truncated and trimmed logs, ids that expire, forgotten decrees
 """
