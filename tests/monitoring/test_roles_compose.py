@@ -1,0 +1,91 @@
+"""The Compose file with one container for each role. No engine runs here, so its commands run as processes."""
+
+import re
+import shlex
+import subprocess
+import sys
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+import yaml
+
+import redpaxos
+from tests.servers import free_port
+from tests.transport.inbox import wait_until
+
+DOCKER = Path(__file__).parents[2] / "docker"
+TEXT = (DOCKER / "roles.yaml").read_text()
+COMPOSE = yaml.safe_load(TEXT)
+ROLES = {name: service for name, service in COMPOSE["services"].items() if name != "redis"}
+SECONDS = 120
+
+
+def test_each_role_has_its_own_container_and_volume_and_the_members_are_the_acceptors():
+    (directory,) = re.findall(r"REDPAXOS_DATA_DIR=(\S+)", (DOCKER / "Dockerfile").read_text())
+    roles = {name: service["command"][service["command"].index("--roles") + 1] for name, service in ROLES.items()}
+    assert set(roles.values()) == {"acceptor", "proposer", "learner"}
+    assert list(COMPOSE["volumes"]) == list(ROLES)
+    for name, service in ROLES.items():
+        assert service["command"][:3] == ["node", "run", name]
+        assert service["volumes"] == [f"{name}:{directory}"]
+        assert service["environment"]["REDPAXOS_MEMBERS"].split(",") == [n for n in roles if roles[n] == "acceptor"]
+        assert [service["environment"]["REDPAXOS_REDIS"]] == [f"redis://{each}:6379" for each in service["depends_on"]]
+        assert service["ports"] == ["127.0.0.1::9400"]
+
+
+def test_the_image_and_the_server_are_those_of_the_main_compose_file():
+    main = yaml.safe_load((DOCKER / "compose.yaml").read_text())
+    assert COMPOSE["name"] != main["name"]
+    assert (COMPOSE["services"]["redis"], COMPOSE["secrets"]) == (main["services"]["redis"], main["secrets"])
+    assert ROLES["a1"]["build"] == main["services"]["n1"]["build"]
+    assert {service["image"] for service in ROLES.values()} == {main["services"]["n1"]["image"]}
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+def test_the_roles_become_healthy_choose_a_published_value_and_survive_kills(redis_server, tmp_path):
+    """It starts six interpreters, twice."""
+    ports = {name: free_port() for name in ROLES}
+
+    def localized(name, words):
+        return [word.replace("0.0.0.0", "127.0.0.1").replace("9400", str(ports[name])) for word in words]
+
+    def environment_of(name):
+        return ROLES[name]["environment"] | {
+            "REDPAXOS_REDIS": redis_server.url,
+            "REDPAXOS_DATA_DIR": str(tmp_path / name),
+        }
+
+    def is_healthy(name):
+        _, *check = localized(name, ROLES[name]["healthcheck"]["test"])
+        return subprocess.run(check, capture_output=True, check=False).returncode == 0
+
+    def up(stack):
+        processes = {}
+        for name, service in ROLES.items():
+            command = [sys.executable, "-m", "redpaxos", *localized(name, service["command"])]
+            processes[name] = stack.enter_context(subprocess.Popen(command, env=environment_of(name)))
+            stack.callback(processes[name].kill)
+        wait_until(lambda: all(map(is_healthy, ROLES)), "all roles are healthy", SECONDS)
+        return processes
+
+    # The two commands of the file's opening comment.
+    (_, _, *publish), (learner, _, *show) = map(shlex.split, re.findall(r"roles\.yaml exec (.*)", TEXT))
+
+    def learner_shows(value):
+        command = [sys.executable, "-m", "redpaxos", *show]
+        return value in subprocess.check_output(command, env=environment_of(learner), text=True)
+
+    with ExitStack() as stack, redpaxos.connect(redis_server.url, cluster="roles", timeout=SECONDS) as client:
+        processes = up(stack)
+        redis_server.cli(*publish)
+        wait_until(lambda: learner_shows("blue"), "the learner has the value", SECONDS)
+        client.transfer_lead("p1")
+        processes["p1"].kill()
+        processes["a1"].kill()
+        assert client.propose("red").revision == 2
+    with ExitStack() as stack:
+        up(stack)
+        wait_until(lambda: learner_shows("red"), "the learner has the value after a restart", SECONDS)
