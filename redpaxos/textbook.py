@@ -41,34 +41,41 @@ from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
 from pathlib import Path
-from typing import Any, Self
+from typing import Any, Self, cast
 
 from msgspec.structs import replace
 
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.actors.textbook.advice import explanation, reword, reworded
 from redpaxos.actors.textbook.interception import Interceptor
-from redpaxos.actors.textbook.member import Member
+from redpaxos.actors.textbook.link import Link, LinkedTransport
+from redpaxos.actors.textbook.member import Member, name_of
 from redpaxos.actors.textbook.messages import Accept, Accepted, Decided, Message, Nack, Prepare, Promise
 from redpaxos.actors.textbook.roles import Acceptor, Learner, Proposer
-from redpaxos.actors.textbook.runtime import Directory
+from redpaxos.actors.textbook.runtime import ChangedSettings, Directory
+from redpaxos.admin.health import Health
 from redpaxos.channels.names import Channels
-from redpaxos.client import Client
+from redpaxos.client import Client, thread_of
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, NodeFailedError, NotDoneError, OutcomeUnknownError, UndecidedError
 from redpaxos.iteration import Iteration
 from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.node.config import changed_settings
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group
+from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.futures import TimeBudget
 from redpaxos.support.durations import to_seconds
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import EventKind, ProtocolEvent, draw_events
 from redpaxos.tracing.listener import Listener
 from redpaxos.transport.base import Transport, TransportUrlError
+from redpaxos.transport.custom import PubSub, completed
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
+from redpaxos.transport.shared import SharedTransport
 from redpaxos.variables import warn_of_unknown_variables
 
 __all__ = [
@@ -101,6 +108,8 @@ _RECOVERY_SECONDS = 4.0
 _START_SECONDS = 5.0
 _REPORT_SECONDS = 10.0
 _POLL_SECONDS = 0.005
+# How long leader() waits for the reports of other processes each time.
+_STATUS_SECONDS = 0.2
 # How often a wait for the decision checks whether it is still wanted.
 _FOLLOW_SECONDS = 10.0
 # The prefix of generated cluster names.
@@ -115,11 +124,29 @@ class Network:
 
     Members of two networks never receive each other's messages, even on one server, unless both are given the same
     `cluster`.
+
+    memory_network() and redis_network() return one. For a custom transport, pass a function that opens it as `connect`.
+    `settings` apply to every actor of the network, unless its start() overrides them.
+
+    >>> network = memory_network()
+    >>> acceptor = Acceptor.start(network, 1, [1])
+    >>> proposers = [Proposer.start(network, n, [1]) for n in (1, 2)]
+    >>> former = network.leader()
+    >>> network.cut_off(former)
+    >>> network.leader() != former
+    True
+    >>> network.reconnect(former)
+    >>> for actor in (*proposers, acceptor):
+    ...     _ = actor.stop()
     """
 
-    connect: Callable[[], Transport]
+    connect: Callable[[], PubSub]
     cluster: str = field(default_factory=lambda: f"{_PRIVATE_PREFIX}{secrets.token_hex(6)}")
     secret: bytes = field(default=b"", repr=False)
+    settings: ChangedSettings = field(default=None, kw_only=True, repr=False, compare=False)
+    # The names of the members that have ever started, and of those that are cut off.
+    _names: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
+    _cut_off_names: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
     # The node of each running member, by name.
     _nodes: dict[str, Node] = field(default_factory=dict, init=False, repr=False, compare=False)
     # Set once a propose() has returned, so learners know to wait. They get the value itself only from messages.
@@ -134,7 +161,7 @@ class Network:
             self._uses_log.set()
 
     def __call__(self) -> Transport:
-        return self.connect()
+        return cast(Transport, self.connect())
 
     def record(self) -> "Recording":
         """Record the protocol from now on, as `redpaxos trace` shows it.
@@ -143,18 +170,87 @@ class Network:
         """
         return Recording(self)
 
-    def make_node(self, role: str, name: str, acceptors: Sequence[str], data_dir: Directory | None) -> Node:
+    def cut_off(self, actor: Any) -> None:
+        """Drop all messages to and from an actor, including heartbeats, until reconnect(). It keeps running.
+
+        `actor` is an actor that was started on this network object, its proxy, or its name, such as "p1". It stays cut
+        off if it is started again. Raises ValueError for anything else.
+        """
+        self._cut_off_names.add(self._known_name(actor))
+
+    def reconnect(self, actor: Any) -> None:
+        """Undo cut_off(). The messages that were dropped stay lost, and the actor catches up."""
+        self._cut_off_names.discard(self._known_name(actor))
+
+    def leader(self, *, timeout: float | timedelta = 30.0) -> str:
+        """Wait until the running, connected actors have a quorum and agree on the log's leader, and return its name.
+
+        The result is never an actor that has stopped or is cut off. Raises TimeoutError.
+        """
+        timeout = to_seconds(timeout)
+        deadline = time.monotonic() + timeout
+        with Client(self(), self.cluster, secret=self.secret) as client:
+            while True:
+                reports = self._connected_reports()
+                if leader := _common_leader(reports):
+                    return leader
+                with suppress(NotDoneError):  # The leader or the acceptors may run elsewhere.
+                    local = {report["node"] for report in reports} | self._cut_off_names
+                    reports += [each for each in client.status(timeout=_STATUS_SECONDS) if each["node"] not in local]
+                if leader := _common_leader(reports):
+                    return leader
+                if time.monotonic() > deadline:
+                    raise TimeoutError(f"the actors have no leader after {timeout:g} s; {Health(reports).line}")
+                time.sleep(_POLL_SECONDS)
+
+    def make_node(
+        self,
+        role: str,
+        name: str,
+        acceptors: Sequence[str],
+        data_dir: Directory | None,
+        settings: ChangedSettings = None,
+    ) -> Node:
         """Create a member's node without starting it. Raises AddressError if an argument is invalid."""
+        changed = changed_settings(changed_settings(Settings(), self.settings), settings)
         try:
-            config = NodeConfig(name, self.cluster, tuple(acceptors), (role,), self.secret).checked()
+            config = NodeConfig(name, self.cluster, tuple(acceptors), (role,), self.secret, settings=changed).checked()
             stores = _MemoryStores(config) if data_dir is None else disk_stores(Path(data_dir), config)
-            return _MemberNode(config, self(), stores)
+            node = _MemberNode(config, self(), stores)
         except (ConfigurationError, TransportUrlError) as error:
-            raise AddressError(str(error)) from error
+            raise AddressError(reworded(str(error), role)) from error
+        node.directory = data_dir
+        return node
 
     def make_runtime(self, node: Node) -> "_Runtime":
         """Return the runtime of a member with this node."""
-        return _Runtime(node, self)
+        if not isinstance(node, _MemberNode):
+            return _Runtime(node, self)
+        if node.runtime is None:
+            node.runtime = _Runtime(node, self)
+            node.intercept(node.runtime.interceptor)
+            self._names.add(node.config.name)
+        return node.runtime
+
+    def _known_name(self, actor: Any) -> str:
+        name = None if isinstance(actor, int) else name_of(actor, "")  # A number does not show the role.
+        if not isinstance(name, str) or name not in self._names:
+            choices = ", ".join(sorted(self._names)) or "none"
+            raise ValueError(f"there is no actor {name or actor!r:.100} on this network object, which has: {choices}")
+        return name
+
+    def _connected_reports(self) -> list[dict[str, Any]]:
+        """Return the reports of this object's members that run and are not cut off."""
+        nodes = [node for name, node in self._nodes.copy().items() if name not in self._cut_off_names]
+        return [report for node in nodes for report in node.reports(_REPORT_SECONDS)]
+
+
+def _common_leader(reports: list[dict[str, Any]]) -> str:
+    """Return the leader that all these proposers follow, or "" if there is none or it lacks a quorum among them."""
+    health = Health(reports)
+    proposers = [report for report in health.reports if Proposer.role in report.actors]
+    do_all_agree = all(report.leader == health.leader for report in proposers)
+    return health.leader if health.healthy and do_all_agree else ""
 
 
 class Recording:
@@ -279,6 +375,8 @@ class _MemoryStores:
 class _MemberNode(Node):
     """A node that can forward its Paxos messages and its failure to a textbook actor."""
 
+    directory: Directory | None = None
+    runtime: "_Runtime | None" = None
     _interceptor: Interceptor | None = None
 
     def intercept(self, interceptor: Interceptor) -> None:
@@ -288,48 +386,78 @@ class _MemberNode(Node):
 
     def _announce(self, failure: BaseException) -> None:
         super()._announce(failure)
-        if self._interceptor is not None and self.last_failure is not None:
-            self._interceptor.fail(self.last_failure)
+        interceptor = self._interceptor
+        if interceptor is not None and self.last_failure is not None and not interceptor.node_failure.done():
+            reword(self.last_failure, interceptor.role)
+            interceptor.node_failure.set_result(self.last_failure)
 
 
 class _Runtime:
-    """A member's node, and its client unless it is an acceptor; see actors/textbook/runtime.py."""
+    """A member's node, and its clients unless it is an acceptor; see actors/textbook/runtime.py."""
 
-    _client: Client
+    _client: Client  # Uses only the member's own node.
+    _leader_client: Client  # A proposer's client for the log, which follows the leader.
 
     def __init__(self, node: Node, network: Network) -> None:
         self.name = node.config.name
+        self.directory = node.directory if isinstance(node, _MemberNode) else None
+        self._role = node.config.roles[0]
         self._node = node
         self._network = network
         self._nodes = network._nodes  # noqa: SLF001
+        self._cut_off_names = network._cut_off_names  # noqa: SLF001
         self._decided = network._decided  # noqa: SLF001
         self._uses_log = network._uses_log  # noqa: SLF001
+        self._link = Link(self.name, self._cut_off_names)
+        self.interceptor = Interceptor(self.name, self._role, self._link, self._uses_log)
+        self._clients: list[Client] = []
+        self._has_started = False
         self._held = ExitStack()
+        self._closing = threading.RLock()  # Makes a second close() wait until the first has freed the directory.
         self._is_closing = threading.Event()
 
-    def start(self, interceptor: Interceptor | None = None) -> None:
+    def start(self) -> None:
+        if self._has_started:
+            return
+        self._has_started = True
         node = self._node
-        network = self._network
-        if interceptor is not None and isinstance(node, _MemberNode):
-            interceptor.diverts_log = self._uses_log
-            node.intercept(interceptor)
-            self._held.callback(interceptor.join)
+        self._held.callback(self.interceptor.join)
         self._held.callback(node.release_stores)
         self._held.callback(node.stop)
         try:
             node.start()
         except ConfigurationError as error:
-            raise AddressError(str(error)) from error
+            raise AddressError(reworded(str(error), self._role)) from error
         except StorageError as error:
-            raise NodeFailedError(f"actor {self.name} cannot start: {error}") from error
-        self._nodes[self.name] = node
-        self._held.callback(self._nodes.pop, self.name, None)
+            raise NodeFailedError(f"actor {self.name} cannot start: {reworded(str(error), self._role)}") from error
+        self._register()
         _wait_until(lambda: node.is_ready or node.failure is not None)
         if Acceptor.role in node.config.roles:
             _wait_until(self._is_admission_over)
-        else:
-            client = Client(network(), network.cluster, secret=network.secret, node=self.name)
-            self._client = self._held.enter_context(client)
+            return
+        transport = LinkedTransport(completed(self._network()), self._link)
+        self._client = self._open_client(transport, self.name)
+        if Proposer.role in node.config.roles:
+            self._leader_client = self._open_client(SharedTransport(transport)(), "")
+
+    def _register(self) -> None:
+        """List the node as running, until it is closed. A duplicate does not displace a node that is running."""
+        listed = self._nodes.get(self.name)
+        runtime = listed.runtime if isinstance(listed, _MemberNode) else None
+        if runtime is None or runtime._is_closing.is_set() or runtime.explain_failure():  # noqa: SLF001
+            self._nodes[self.name] = self._node
+        self._held.callback(self._unregister)
+
+    def _unregister(self) -> None:
+        if self._nodes.get(self.name) is self._node:
+            self._nodes.pop(self.name, None)
+
+    def _open_client(self, transport: Transport, only_node: str) -> Client:
+        network = self._network
+        client = self._held.enter_context(Client(transport, network.cluster, secret=network.secret, node=only_node))
+        self._link.own_names.add(client.name)
+        self._clients.append(client)
+        return client
 
     def _is_admission_over(self) -> bool:
         """Return whether all acceptors may vote, or one of them does not run on this network object."""
@@ -342,40 +470,73 @@ class _Runtime:
             return all(each and each[0].get("admitted") for each in reports)
         return False
 
+    def interrupt(self) -> None:
+        for client in self._clients:
+            thread_of(client).close_soon()
+
     def close(self) -> None:
         self._is_closing.set()
-        self._held.close()
+        with self._closing:
+            self._held.close()
+
+    def explain_failure(self) -> str:
+        cause = self.interceptor.cause
+        if cause is None:
+            return ""
+        return explanation(self.name, self._role, cause, has_directory=self.directory is not None)
 
     def report(self) -> dict[str, Any]:
-        reports = self._node.reports(_REPORT_SECONDS)
-        if not reports:
-            raise NotDoneError(f"actor {self.name} is not running")
+        with self._explaining_errors():
+            reports = self._node.reports(_REPORT_SECONDS)
+            if not reports:
+                raise NotDoneError(f"actor {self.name} is not running")
         return reports[0]
 
     def decide(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
-        with self._naming_missing_acceptors():
+        with self._explaining_errors():
             decision = self._client.decide(_DECREE, value, id=request_id, timeout=timeout)
         self._decided.set()
         return decision
 
     def append(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
         self._uses_log.set()
-        with self._naming_missing_acceptors():
-            return self._client.propose(value, id=request_id, timeout=timeout)
+        with self._explaining_errors():
+            return self._leader_client.propose(value, id=request_id, timeout=timeout)
 
     @contextmanager
-    def _naming_missing_acceptors(self) -> Iterator[None]:
-        """Replace an error's advice to run `redpaxos status`, unless the user has named the cluster."""
+    def _explaining_errors(self) -> Iterator[None]:
+        """Put what is known about the actors into an error's message. Its class still gives the call's outcome."""
         try:
             yield
         except (NotDoneError, OutcomeUnknownError) as error:
-            if self._network.cluster.startswith(_PRIVATE_PREFIX):
-                missing = ", ".join(name for name in self._node.config.members if name not in self._nodes)
-                advice = f"these acceptors are not running: {missing}"
-                if not missing:
-                    advice = "all acceptors are running, so check their on_receive(), and `admitted` in their report()"
-                error.args = (_STATUS_ADVICE.sub(lambda _: advice, error.args[0]), *error.args[1:])
-            raise
+            error.args = (self._explained(error), *error.args[1:])
+            if self.interceptor.cause is None:
+                raise
+            raise error from self.interceptor.cause
+
+    def _explained(self, error: NotDoneError | OutcomeUnknownError) -> str:
+        cause = self.explain_failure()
+        if not cause and self._link.is_cut:
+            cause = f"actor {self.name} is cut off; call reconnect() on its network"
+        if cause and isinstance(error, OutcomeUnknownError):
+            return f"{cause}. The value may still be chosen, so retry it with id {error.request_id}"
+        if cause:
+            return cause
+        message = str(error.args[0])
+        if not self._network.cluster.startswith(_PRIVATE_PREFIX):
+            return message  # It advises `redpaxos status`, which works for a cluster that the user has named.
+        return _STATUS_ADVICE.sub(lambda _: self._acceptor_advice(), message)
+
+    def _acceptor_advice(self) -> str:
+        acceptors = self._node.config.members
+        absent = {
+            "not running": [name for name in acceptors if name not in self._nodes],
+            "cut off": [name for name in acceptors if name in self._cut_off_names],
+        }
+        found = [f"these acceptors are {state}: {', '.join(names)}" for state, names in absent.items() if names]
+        return "; ".join(found) or (
+            "all acceptors are running, so check their on_receive(), and `admitted` in their report()"
+        )
 
     def follow_decision(self, is_wanted: Callable[[], bool]) -> Iterator[Decision]:
         decision = None
@@ -392,21 +553,32 @@ class _Runtime:
 
     def decision(self, timeout: float | timedelta) -> Decision:
         budget = TimeBudget(timeout)
-        decision = self._catch_up() if self._decided.is_set() else None
+        with self._explaining_errors():
+            decision = self._catch_up() if self._decided.is_set() else None
+            if decision is None:
+                decision = self._client.learned(_DECREE, timeout=budget.left)
         if decision is None:
-            decision = self._client.learned(_DECREE, timeout=budget.left)
-        if decision is None:
-            hint = ": one was chosen, but no quorum of acceptors has confirmed it" if self._decided.is_set() else ""
-            raise UndecidedError(f"learner {self.name} knows of no chosen value{hint}")
+            raise UndecidedError(f"learner {self.name} knows of no chosen value: {self._why_undecided()}")
         return decision
+
+    def _why_undecided(self) -> str:
+        if self._decided.is_set():
+            return "one was chosen, but no quorum of acceptors has confirmed it"
+        channel = Channels(self._network.cluster).json_channel("propose")
+        return (
+            'append() and a published {"value": "blue"} append an entry to the log, which subscribe() delivers. To '
+            f'decide this value, call propose(), or publish {{"decree": "{_DECREE}", "value": "blue"}} on {channel}. '
+            "Pass `timeout` to wait for the decision"
+        )
 
     def _catch_up(self) -> Decision | None:
         """Learn a value that is known to be chosen. Return None if no quorum answers."""
         # While a client waits, the learner asks the acceptors for their votes.
         decision = self._client.learned(_DECREE, timeout=_CATCH_UP_SECONDS)
         acceptors = self._node.config.members
-        is_quorum_running = 2 * sum(name in self._nodes for name in acceptors) > len(acceptors)
-        if decision is not None or not is_quorum_running:
+        reachable = [name for name in acceptors if name in self._nodes and name not in self._cut_off_names]
+        can_reach_quorum = 2 * len(reachable) > len(acceptors) and not self._link.is_cut
+        if decision is not None or not can_reach_quorum:
             return decision
         # If a voter has stopped, the remaining votes may prove nothing. A new ballot then chooses the same value again
         # ("Paxos Made Simple", section 2.3). Its proposer has a new name, so that no ballot is used twice.

@@ -6,7 +6,8 @@ may lose, delay, reorder and duplicate messages. Heartbeats, admission, catch-up
 
 import threading
 from collections import Counter, deque
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
+from concurrent.futures import Future
 from functools import partial
 
 from redpaxos.actors.acceptor import AcceptorCycle
@@ -15,6 +16,9 @@ from redpaxos.actors.incoming.mailbox import Item
 from redpaxos.actors.learner import LearnerCycle
 from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.textbook import messages
+from redpaxos.actors.textbook.advice import reword
+from redpaxos.actors.textbook.inbox import Inbox
+from redpaxos.actors.textbook.link import Link, LinkedTransport
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_name
@@ -25,16 +29,25 @@ _MESSAGE_BYTES = 1024
 
 
 class Interceptor:
-    """Connects a member to its node, across restarts of that node."""
+    """Connects a member to its node, across restarts of that node. The node may start before the member exists."""
 
-    def __init__(self, receive: Callable[[messages.Message], None], fail: Callable[[Exception], None]) -> None:
-        """Both functions are called on the node's threads, and must not block."""
-        self.receive = receive
-        self.fail = fail
-        # The log's messages are diverted once this is set.
-        self.diverts_log = threading.Event()
+    def __init__(self, name: str, role: str, link: Link, diverts_log: threading.Event) -> None:
+        """The log's messages are diverted once `diverts_log` is set."""
+        self.role = role
+        self.link = link
+        self.diverts_log = diverts_log
+        self.inbox = Inbox(name)
+        # The first error that has failed the member or its node. It is set before any call fails because of it.
+        self.cause: BaseException | None = None
+        # Receives the error for on_failure() once the node has failed. Its callbacks must not block.
+        self.node_failure: Future[Exception] = Future()
         # The thread of the latest event loop.
         self.thread: threading.Thread | None = None
+
+    def note_failure(self, error: BaseException | None) -> None:
+        """Record why the member fails, unless an earlier cause is known."""
+        if self.cause is None:
+            self.cause = error
 
     def join(self) -> None:
         """Wait for the event loop's thread to exit. Call this after the node has stopped."""
@@ -53,6 +66,9 @@ class _DivertingCycle(Cycle):
     """
 
     def __init__(self, wiring: Wiring, interceptor: Interceptor) -> None:
+        wiring.transport = LinkedTransport(wiring.transport, interceptor.link)
+        if wiring.subscribe_bulk is not None:
+            wiring.subscribe_bulk = partial(interceptor.link.subscribe_bulk, wiring.subscribe_bulk)
         super().__init__(wiring)
         self._interceptor = interceptor
         # No frame takes the fast path, which would bypass _dispatch().
@@ -68,6 +84,14 @@ class _DivertingCycle(Cycle):
         self._interceptor.thread = threading.current_thread()
         super().start()
 
+    def run(self) -> None:
+        try:
+            super().run()
+        except Exception as error:
+            reword(error, self._interceptor.role)  # The error is not logged yet.
+            self._interceptor.note_failure(error)
+            raise
+
     def _dispatch(self, group: str, source: str, message: Message) -> None:
         if isinstance(message, Suspected):
             self._suspicions[message.member] += 1
@@ -77,7 +101,7 @@ class _DivertingCycle(Cycle):
             return
         deliver = partial(self._requeue, (group, source, message, self._suspicions[source]))
         receipt = messages.Receipt(self._interceptor, _MESSAGE_BYTES + messages.value_bytes(message), deliver)
-        self._interceptor.receive(messages.public_message(group, source, message, receipt))
+        self._interceptor.inbox.put_from_network(messages.public_message(group, source, message, receipt))
 
     def _requeue(self, returned: tuple[str, str, Message, int]) -> None:
         """Queue a message for the next event loop iteration. Any thread may call this."""

@@ -1,6 +1,7 @@
 """Run one role as a Pykka actor that an application may subclass."""
 
 import logging
+import sys
 import threading
 from collections.abc import Callable, Iterable
 from concurrent.futures import Future
@@ -12,12 +13,12 @@ from typing import Any, Self, TypeVar, cast
 import pykka
 from pykka.messages import ProxyCall
 
-from redpaxos.actors.textbook.inbox import Inbox
-from redpaxos.actors.textbook.interception import Interceptor
+from redpaxos.actors.textbook import directories
+from redpaxos.actors.textbook.arguments import NODE_KEYWORDS, can_call, takes_node
 from redpaxos.actors.textbook.messages import receipt_of
-from redpaxos.actors.textbook.reference import MemberRef, reference_for_caller
-from redpaxos.actors.textbook.runtime import Directory, Network, Runtime
-from redpaxos.support.signatures import signature_of
+from redpaxos.actors.textbook.reference import MemberRef, new_reference, reference_for_caller
+from redpaxos.actors.textbook.runtime import ChangedSettings, Directory, Network, Runtime
+from redpaxos.errors import AddressError
 from redpaxos.support.threads import OWN_FLAG, start_thread
 
 T = TypeVar("T")
@@ -27,7 +28,8 @@ _log = logging.getLogger("redpaxos")
 _OMITTED: Any = object()
 # The cleanup for the running start() if it fails. Pykka gives it no access to the actor in that case.
 _undo: ContextVar[ExitStack] = ContextVar("undo")
-_START_ARGUMENT_COUNT = 3
+# How long start() lets a stopping actor finish its hook before it takes the directory. The hook may wait for start().
+_HOOK_SECONDS = 2.0
 
 
 def _shows_arguments_of(method: Any) -> Callable[[T], T]:
@@ -46,50 +48,89 @@ class Member(pykka.ThreadingActor):
     def __init__(self, node: Any = _OMITTED, network: Any = _OMITTED, *args: Any, **kwargs: Any) -> None:
         """Accept the arguments of start(), or `(node, network)` as passed by subclasses written for release 0.6."""
         super().__init__()
-        if not hasattr(network, "make_runtime") or node is _OMITTED:
+        if not (hasattr(node, "config") and hasattr(network, "make_runtime")):
             args = (*(each for each in (node, network) if each is not _OMITTED), *args)
-            node, network = self.__make_node(*args, **kwargs)
+            node, network = self.__node_for(args, kwargs)
         self._paxos_runtime: Runtime = network.make_runtime(node)
         self._paxos_closing = threading.Event()
+        self._paxos_stop_requested = threading.Event()
         self.name: str = self._paxos_runtime.name
-        self.__inbox = Inbox(self.name)
+        self.__interceptor = self._paxos_runtime.interceptor
+        self.__inbox = self.__interceptor.inbox
         self.actor_inbox = self.__inbox
-        self.__reference: MemberRef[Any] = MemberRef(self)
-        self.__interceptor = Interceptor(self.__inbox.put_from_network, self._fail_actor)
+        self.__reference: MemberRef[Any] = new_reference(self)
         # The thread that may call on_receive(): this one during the constructors, and then the actor's own.
         self.__thread = threading.current_thread()
         self.__has_thread = threading.Event()
         self.__waiting_count = 0
         self.__helpers: list[threading.Thread] = []
-        self.__guard_hooks()
+        self.__forget_directory: Callable[[], None] = lambda: None
         undo = _undo.get(None)
         self.__is_actor = undo is not None  # False if the class was instantiated without start().
         if undo is not None:
             undo.callback(pykka.ActorRegistry.unregister, self.__reference)
             undo.callback(self._close_runtime)
-        self._paxos_runtime.start(self.__interceptor)
+        self._paxos_runtime.start()
+        if self._paxos_runtime.directory is not None:
+            self.__forget_directory = directories.hold(self._paxos_runtime.directory, self.__release_directory)
+        self.__interceptor.node_failure.add_done_callback(self.__fail_with_node)
+
+    @classmethod
+    def __node_for(cls, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Network]:
+        """Return the node and the network for the arguments of start()."""
+        network = args[0] if args else kwargs.get("network")
+        if not hasattr(network, "make_node"):
+            # The message names only the type, because a URL may contain a password.
+            raise AddressError(
+                f"the first argument of {cls.__name__}.start() must be a network, found {type(network).__name__}: "
+                "create one with memory_network(), redis_network(url_or_client) or Network(open_transport)"
+            )
+        return cls.__make_node(*args, **kwargs)
 
     @classmethod
     def __make_node(
-        cls, network: Network, name: str | int, acceptors: Iterable[Any], *, data_dir: Directory | None = None
+        cls,
+        network: Network,
+        name: str | int,
+        acceptors: Iterable[Any],
+        *,
+        data_dir: Directory | None = None,
+        settings: ChangedSettings = None,
     ) -> tuple[Any, Network]:
-        given = [each.actor_ref if isinstance(each, pykka.ActorProxy) else each for each in acceptors]
-        names = [each.name if isinstance(each, Member) else full_name(each, "acceptor") for each in given]
-        return network.make_node(cls.role, full_name(name, cls.role), names, data_dir), network
+        try:
+            listed = iter(acceptors)
+        except TypeError:
+            raise AddressError(
+                f"acceptors must be a list such as [1, 2, 3], found {type(acceptors).__name__}"
+            ) from None
+        names = [name_of(each, "acceptor") for each in listed]
+        if data_dir is not None:
+            directories.take_over(data_dir)
+        options = {} if settings is None else {"settings": settings}  # A subclass of Network may not take it.
+        return network.make_node(cls.role, name_of(name, cls.role), names, data_dir, **options), network
 
     @classmethod
     @_shows_arguments_of(__make_node)
     def start(cls, *args: Any, **kwargs: Any) -> MemberRef[Any]:
         """Start the actor `name`, and return its ActorRef. As in Pykka, the arguments go to the constructor.
 
-        `acceptors` lists all acceptors or their names. With `data_dir` the actor keeps its state on disk, and can be
-        started again. Raises AddressError if an argument is invalid, and NodeFailedError if the directory is in use.
+        - `acceptors` lists all acceptors or their names.
+        - With `data_dir` the actor keeps its state on disk, and can be started again. If the directory belongs to an
+          actor of this process that is stopping or has failed, this call takes it over.
+        - `settings` is a dictionary such as `{"election_timeout_seconds": 1}`, as in redpaxos.serve().
+
+        If a subclass defines `ask`, `tell`, `proxy` or `is_alive`, Pykka's method is on the result's `actor_ref`.
+
+        Raises AddressError if an argument is invalid, and NodeFailedError if the directory is in use.
         """
         with ExitStack() as undo:
-            if _takes_node(cls, args, kwargs):
-                args = cls.__make_node(*args, **kwargs)
-                kwargs = {}
-                undo.callback(args[0].stop)
+            if cls.__init__ is not Member.__init__ and takes_node(cls.__init__, args, kwargs):
+                node, network = cls.__node_for(args, {key: kwargs.pop(key) for key in NODE_KEYWORDS & kwargs.keys()})
+                # Such a constructor may use its node before it calls super().__init__().
+                runtime = network.make_runtime(node)
+                undo.callback(runtime.close)
+                runtime.start()
+                args = (node, network)
             token = _undo.set(undo)
             try:
                 reference: Any = super().start(*args, **kwargs)
@@ -103,7 +144,36 @@ class Member(pykka.ThreadingActor):
     @property
     def actor_ref(self) -> MemberRef[Self]:
         """Return the registered reference. Its ask(), tell(), proxy() and is_alive() are always Pykka's."""
+        # A subclass for release 0.6 may keep a value of its own under this name, which Pykka must never register.
+        if "actor_ref" in vars(self) and sys._getframe(1).f_globals.get("__package__") != "pykka":  # noqa: SLF001
+            return cast("MemberRef[Self]", vars(self)["actor_ref"])
         return self.__reference
+
+    @actor_ref.setter
+    def actor_ref(self, value: Any) -> None:
+        vars(self)["actor_ref"] = value
+
+    # These three methods extend Pykka's loop instead of its hooks, which a subclass may override or assign.
+
+    def _actor_loop(self) -> None:
+        try:
+            super()._actor_loop()
+        finally:
+            self._close_runtime()
+
+    def _actor_loop_setup(self) -> None:
+        self.__thread = threading.current_thread()
+        self.__has_thread.set()
+        if self.__is_hook("on_start"):
+            super()._actor_loop_setup()
+
+    def _handle_failure(self, exception_type: Any, exception_value: Any, traceback: Any) -> None:
+        self.__interceptor.note_failure(exception_value)
+        super()._handle_failure(exception_type, exception_value, traceback)
+
+    def __is_hook(self, name: str) -> bool:
+        """Return False if a subclass for release 0.6 has assigned something else to this name, such as None."""
+        return name not in vars(self) or can_call(vars(self)[name])
 
     # ---- messages ----------------------------------------------------------------------------------------------------
 
@@ -174,12 +244,21 @@ class Member(pykka.ThreadingActor):
         pykka.ActorRegistry.unregister(self.__reference)
         self.actor_stopped.set()
         try:
-            self.on_stop()
+            if self.__is_hook("on_stop"):
+                self.on_stop()
         except Exception:
             logging.getLogger("pykka").exception("Unhandled exception in %s:", self)
+        finally:
+            self._close_runtime()
+
+    def __fail_with_node(self, failure: Future[Exception]) -> None:
+        """Fail the actor, and end its calls. One of them may occupy its thread, and would wait for its timeout."""
+        self._fail_actor(failure.result())
+        self._paxos_runtime.interrupt()
 
     def _fail_actor(self, error: Exception) -> None:
         """Raise the error on the actor's thread, so that Pykka stops the actor and calls on_failure()."""
+        self.__interceptor.note_failure(error)
         with suppress(pykka.ActorDeadError):
             self.__reference.tell(ProxyCall(attr_path=("_raise_failure",), args=(error,), kwargs={}))
 
@@ -190,6 +269,7 @@ class Member(pykka.ThreadingActor):
         """Free the node's threads, connections and store; idempotent."""
         self._paxos_closing.set()
         self._paxos_runtime.close()
+        self.__forget_directory()
         for thread in self.__helpers:
             thread.join()
 
@@ -197,58 +277,26 @@ class Member(pykka.ThreadingActor):
         """Join this thread when the actor stops. The thread must exit once the runtime is closed."""
         self.__helpers.append(thread)
 
-    def __guard_hooks(self) -> None:
-        """Close the node when the actor stops. A subclass's hooks need not call super(), and may raise."""
-        on_start = self.on_start
-
-        def start_or_close() -> None:
-            self.__thread = threading.current_thread()
-            self.__has_thread.set()
-            with ExitStack() as undo:
-                undo.callback(self._close_runtime)  # Pykka calls no other hook after on_start() has raised.
-                on_start()
-                undo.pop_all()
-
-        def run_and_close(hook: Callable[..., None], *args: Any) -> None:
-            try:
-                hook(*args)
-            finally:
-                self._close_runtime()
-
-        vars(self).update(
-            on_start=start_or_close,
-            on_stop=partial(run_and_close, self.on_stop),
-            on_failure=partial(run_and_close, self.on_failure),
-        )
+    def __release_directory(self) -> None:
+        """Free the data directory for a successor, if this actor is stopping or has failed."""
+        is_ending = self._paxos_stop_requested.is_set() or self.__interceptor.cause is not None
+        if not is_ending and not self.actor_stopped.is_set():
+            return
+        if threading.current_thread() is not self.__thread:
+            self._paxos_closing.wait(_HOOK_SECONDS)
+        self._close_runtime()
 
 
-def full_name(given: Any, role: str) -> Any:
-    """Return an actor's name. Textbooks number each role from 1, but no two actors may have the same name."""
+def name_of(given: Any, role: str) -> Any:
+    """Return the name of an actor that is given as itself, its reference, its proxy, its name or its number.
+
+    Textbooks number each role from 1, but no two actors may have the same name. So a number gets the role's initial.
+    """
+    if isinstance(given, pykka.ActorProxy):
+        given = given.actor_ref
+    if isinstance(given, Member):
+        return given.name
     return f"{role[0]}{given}" if isinstance(given, int) else given
-
-
-def _takes_node(kind: type[Member], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-    """Return whether the constructor of a subclass takes `(node, network)`, as in release 0.6."""
-    if kind.__init__ is Member.__init__:
-        return False
-    names = list(signature_of(kind.__init__).parameters)
-    if names[1:3] == ["node", "network"]:
-        return True
-    if "name" in names or not _accepts(kind, None, None):
-        return False
-    if not _accepts(kind, *args, **kwargs):
-        return True
-    # The three arguments of start() may fit by chance, because the constructor has an optional third parameter.
-    takes_any_count = _accepts(kind, *[None] * len(names))
-    return len(args) == _START_ARGUMENT_COUNT and "acceptors" not in names and not takes_any_count
-
-
-def _accepts(kind: type[Member], /, *args: Any, **kwargs: Any) -> bool:
-    try:
-        signature_of(kind.__init__).bind(None, *args, **kwargs)
-    except TypeError:
-        return False
-    return True
 
 
 def _complete(result: Future[T], call: Callable[[], T]) -> None:

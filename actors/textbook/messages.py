@@ -4,10 +4,11 @@ Each is a read-only view of a message that the node has decoded and authenticate
 subclass can decide whether and when a message arrives, but cannot change it or its sender.
 """
 
+import copy
 import json
 from collections.abc import Callable
-from dataclasses import dataclass, field
-from typing import Any, NamedTuple, assert_never
+from dataclasses import dataclass
+from typing import Any, NamedTuple, Self, assert_never
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import decode_batch
@@ -27,8 +28,32 @@ class Receipt(NamedTuple):
     deliver: Callable[[], None]
 
 
+class _Receivable:
+    """Keeps a message's receipt in a slot, where asdict(), vars() and replace() do not find it.
+
+    A copy has the receipt too, and so stands for the original. A pickle has only the fields.
+    """
+
+    __slots__ = ("_receipt",)
+
+    def __getstate__(self) -> dict[str, Any]:
+        return vars(self)
+
+    def __copy__(self) -> Self:
+        return self._copy_with(vars(self))
+
+    def __deepcopy__(self, memo: dict[int, Any]) -> Self:
+        return self._copy_with(copy.deepcopy(vars(self), memo))
+
+    def _copy_with(self, fields: dict[str, Any]) -> Self:
+        duplicate = object.__new__(type(self))
+        vars(duplicate).update(fields)
+        object.__setattr__(duplicate, "_receipt", receipt_of(self))
+        return duplicate
+
+
 @dataclass(frozen=True)
-class Message:
+class Message(_Receivable):
     """A Paxos message from the actor named `sender`. Its `ballot` is a named tuple of `round` and `node`.
 
     `decree` is "value" for the value of propose(), and empty for the log. To drop all messages of one sender::
@@ -36,13 +61,15 @@ class Message:
         def on_receive(self, message):
             if not (isinstance(message, Message) and message.sender == "p1"):
                 super().on_receive(message)
+
+    A message is a frozen dataclass. You may pass on a copy instead of the original, but the role ignores a message that
+    was unpickled, changed with replace() or constructed. To log any message as JSON, use
+    `json.dumps(dataclasses.asdict(message), default=list)`.
     """
 
     sender: str
     ballot: Ballot
     decree: str
-    # Not an argument, so that neither a new message nor a changed copy has one.
-    _receipt: Receipt | None = field(default=None, init=False, repr=False, compare=False)
 
 
 class Vote(NamedTuple):
@@ -134,7 +161,7 @@ def public_message(group: str, sender: str, original: WirePaxos, receipt: Receip
 
 def receipt_of(message: object) -> Receipt | None:
     """Return the receipt of a message from the network, and None for anything else."""
-    return message._receipt if isinstance(message, Message) else None  # noqa: SLF001
+    return getattr(message, "_receipt", None) if isinstance(message, Message) else None
 
 
 def value_bytes(original: WirePaxos) -> int:

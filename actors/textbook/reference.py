@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Self, TypeVar
 import pykka
 from pykka.messages import ProxyCall
 
+from redpaxos.actors.textbook.arguments import can_call
 from redpaxos.support.durations import to_seconds
 from redpaxos.support.signatures import signature_of
 
@@ -22,7 +23,7 @@ _NOT_FORWARDED = re.compile(r"__(init|del|enter|exit|getattr|getattribute|setatt
 class MemberRef(pykka.ActorRef[A]):
     """An ActorRef that forwards `with`, isinstance() and all attributes that Pykka does not define to its actor.
 
-    So `proposer.propose("blue")` is a direct call, on the caller's thread.
+    So `proposer.propose("blue")` is a direct call, on the caller's thread. The reference equals its actor.
     """
 
     _member: Any
@@ -39,7 +40,8 @@ class MemberRef(pykka.ActorRef[A]):
 
         def stop(self, *, block: bool = True, timeout: float | timedelta | None = None) -> Any:
             """Stop the actor. Without arguments this calls its own stop(), which a subclass may extend."""
-            if not block or timeout is not None or _needs_arguments(self._member.stop):
+            if not block or timeout is not None or not can_call(self._member.stop):
+                self._member._paxos_stop_requested.set()  # noqa: SLF001
                 reply = self.ask(ProxyCall(attr_path=("_end_actor",), args=(), kwargs={}), block=False)
                 result = pykka.ThreadingFuture()
                 result.set_get_hook(partial(_was_alive, reply))
@@ -47,6 +49,18 @@ class MemberRef(pykka.ActorRef[A]):
             was_alive = self.is_alive()
             own_result = self._member.stop()
             return was_alive if own_result is None else own_result
+
+    def __eq__(self, other: object) -> bool:
+        actor = vars(other).get("_member") if issubclass(type(other), MemberRef) else other
+        return True if actor is self._member else NotImplemented
+
+    def __hash__(self) -> int:
+        return object.__hash__(self._member)
+
+    def __str__(self) -> str:
+        # Pykka's ActorDeadError begins with this text, so a call through a proxy explains a failure too.
+        failure = self._member._paxos_runtime.explain_failure()  # noqa: SLF001
+        return f"{super().__str__()} [{failure}]" if failure else super().__str__()
 
     def __enter__(self) -> Self:
         entered: Self = self._member.__enter__()
@@ -70,6 +84,25 @@ class MemberRef(pykka.ActorRef[A]):
         delattr(self._member, name)
 
 
+class _ReferenceType(type):
+    """The type of a reference's class. It forwards to the actor's class, so that `type(actor).start()` works."""
+
+    _actor_class: type
+
+    def __getattr__(cls, name: str) -> Any:
+        if name.startswith("__"):
+            raise AttributeError(name)
+        return getattr(cls._actor_class, name)
+
+
+def new_reference(member: A, attributes: dict[str, Any] | None = None) -> MemberRef[A]:
+    """Return a reference whose class has these attributes, and the name of the member's class."""
+    kind = type(member)
+    namespace = {"_actor_class": kind, "__qualname__": kind.__qualname__, **(attributes or {})}
+    reference: MemberRef[A] = _ReferenceType(kind.__name__, (MemberRef,), namespace)(member)
+    return reference
+
+
 def reference_for_caller(registered: MemberRef[A], base: type) -> MemberRef[A]:
     """Return the reference for the caller of start(), on which the methods of a subclass of `base` take precedence.
 
@@ -83,10 +116,8 @@ def reference_for_caller(registered: MemberRef[A], base: type) -> MemberRef[A]:
         return registered
     # The remaining methods are bound to the registered reference, because they call each other.
     kept = {name: _attribute_of(registered, name) for name in (*_REFERENCE_METHODS, "stop", "__hash__")}
-    kept["__eq__"] = lambda self, other: other is self or other is registered
     own = {name: _attribute_of(member, name) for name in hidden}
-    reference: MemberRef[A] = type(MemberRef.__name__, (MemberRef,), kept | own)(member)
-    return reference
+    return new_reference(member, kept | own)
 
 
 def _special_methods(kind: type, base: type) -> list[str]:
@@ -111,11 +142,3 @@ def _was_alive(reply: pykka.Future[None], timeout: float | None) -> bool:
     except pykka.ActorDeadError:
         return False
     return True
-
-
-def _needs_arguments(method: Any) -> bool:
-    try:
-        signature_of(method).bind()
-    except TypeError:
-        return True
-    return False

@@ -43,7 +43,10 @@ class Proposer(Member):
         return self._call_while_receiving(partial(self._paxos_runtime.decide, value, id, timeout))
 
     def append(self, value: Any, *, id: str | None = None, timeout: float | timedelta = 10.0) -> Decision:
-        """Append a JSON value to the log, through the leader. `id` and errors are as in propose()."""
+        """Append a JSON value to the log, and return its entry. `id` and errors are as in propose().
+
+        Any proposer can append. It sends the value to the leader, and waits for a new leader if there is none.
+        """
         return self._call_while_receiving(partial(self._paxos_runtime.append, value, id, timeout))
 
 
@@ -60,6 +63,9 @@ class Learner(Member):
 
     def value(self, *, timeout: float | timedelta = 0.0) -> Any:
         """Return the chosen value. Raises UndecidedError if this learner knows none within `timeout` seconds.
+
+        This is the value of propose(). Entries of the log, from append() or a published `{"value": …}`, arrive through
+        subscribe() instead.
 
         No timeout is needed once a propose() on the same network object has returned: a learner that started late or
         lost messages then catches up first. If it cannot reach a quorum, it gives up after one to five seconds.
@@ -82,7 +88,7 @@ class Learner(Member):
         if from_revision is not None and from_revision < 1:
             raise ValueError(f"from_revision must be 1 or more, found {from_revision!r}")
         if self._paxos_closing.is_set():
-            raise pykka.ActorDeadError(f"learner {self.name} has stopped")
+            raise pykka.ActorDeadError(self._paxos_runtime.explain_failure() or f"learner {self.name} has stopped")
         decision = self._paxos_runtime.follow_decision(receiver.is_alive)
         entries = self._paxos_runtime.follow_log(from_revision)
         # While the log is idle, its feed cannot notice that the receiver has stopped, so the other feed stops it.

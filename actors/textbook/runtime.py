@@ -1,14 +1,16 @@
 """Define what a member needs from its node and its network. redpaxos.textbook implements both."""
 
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import timedelta
 from typing import Any, Protocol
 
 from redpaxos.actors.textbook.interception import Interceptor
 from redpaxos.decisions import Decision
+from redpaxos.paxos.settings import Settings
 
 Directory = str | os.PathLike[str]
+ChangedSettings = Settings | Mapping[str, float | timedelta] | None
 
 
 class Entries(Iterator[Decision], Protocol):
@@ -19,15 +21,23 @@ class Entries(Iterator[Decision], Protocol):
 
 
 class Runtime(Protocol):
-    """A node with one role, and its client. Any thread may call these methods."""
+    """A node with one role, and its clients. Any thread may call these methods."""
 
     name: str
+    directory: Directory | None
+    interceptor: Interceptor
 
-    def start(self, interceptor: Interceptor) -> None:
-        """Start the node, which passes its Paxos messages and its failure to the interceptor."""
+    def start(self) -> None:
+        """Start the node, which passes its Paxos messages and its failure to the interceptor; idempotent."""
+
+    def interrupt(self) -> None:
+        """Fail all current and later calls. This does not block."""
 
     def close(self) -> None:
-        """Close the client, the node and its store, and wait for their threads; idempotent."""
+        """Close the clients, the node and its store, and wait for their threads; idempotent."""
+
+    def explain_failure(self) -> str:
+        """Return why the member has failed, with the remedy. The result is empty if it has not failed."""
 
     def report(self) -> dict[str, Any]:
         """Return the state of the roles."""
@@ -51,8 +61,15 @@ class Runtime(Protocol):
 class Network(Protocol):
     """Creates the nodes and runtimes of its members."""
 
-    def make_node(self, role: str, name: str, acceptors: Sequence[str], data_dir: Directory | None) -> Any:
+    def make_node(
+        self,
+        role: str,
+        name: str,
+        acceptors: Sequence[str],
+        data_dir: Directory | None,
+        settings: ChangedSettings = None,
+    ) -> Any:
         """Return a node that has not started. Raises AddressError if an argument is invalid."""
 
     def make_runtime(self, node: Any) -> Runtime:
-        """Return the runtime for a node from make_node()."""
+        """Return the runtime for a node from make_node(). Each node has one."""

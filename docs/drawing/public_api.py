@@ -54,14 +54,15 @@ API_PAGES = (
     Page(
         "redpaxos.simulation.pytest_plugin",
         "pytest fixtures",
-        "redpaxos_cluster redpaxos_nodes redpaxos_transport redpaxos_machines redpaxos_settings simulate",
+        "redpaxos_cluster redpaxos_nodes redpaxos_network "
+        "redpaxos_transport redpaxos_machines redpaxos_settings simulate",
     ),
     Page("redpaxos.testing", "Test clusters", "LocalCluster", shows_docstring=False),
     Page("redpaxos.simulation", "Simulation", "Simulate TrialError", shows_docstring=False),
     Page(
         "redpaxos.textbook",
         "Textbook Paxos",
-        "memory_network redis_network Acceptor Proposer Learner Recording "
+        "memory_network redis_network Network Acceptor Proposer Learner Recording "
         "Message Prepare Promise Accept Accepted Nack Decided",
     ),
     Page("redpaxos.node", "Embedded nodes", "NodeOptions Node NodeConfig disk_stores", shows_docstring=False),

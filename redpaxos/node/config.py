@@ -4,12 +4,14 @@ from collections.abc import Mapping
 from datetime import timedelta
 from typing import Any
 
-from msgspec import Struct
+from msgspec import Struct, ValidationError, convert
 from msgspec.structs import asdict, replace
 
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.channels.names import check_name
+from redpaxos.errors import AddressError
+from redpaxos.paxos.aliases import resolve_aliases
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.members import first_members
@@ -120,6 +122,25 @@ def with_standard_machines(machines: Machines) -> Machines:
     if len(set(names)) < len(names):
         raise ConfigurationError(f"two of the state machines {', '.join(names)} have the same name")
     return (*(standard for standard in STANDARD_MACHINES if standard[0] not in names), *machines)
+
+
+def changed_settings(defaults: Settings, given: Settings | Mapping[str, float | timedelta] | None) -> Settings:
+    """Return `defaults` with the values in `given` applied. If `given` is a Settings object, return it unchanged.
+
+    Raises AddressError if a name or value is invalid.
+    """
+    if given is None:
+        return defaults
+    if isinstance(given, Settings):
+        return given
+    if not isinstance(given, Mapping):
+        raise AddressError(f"settings must be a dictionary, found {type(given).__name__}")
+    if unknown := sorted(given.keys() - set(Settings.__struct_fields__), key=str):
+        raise AddressError(f"there is no setting {unknown[0]!r}")
+    try:
+        return convert(defaults.as_dict() | settings_as_numbers(resolve_aliases(given)), Settings).checked()
+    except (ValidationError, ConfigurationError) as error:
+        raise AddressError(f"invalid settings: {error}") from error
 
 
 def settings_as_numbers(settings: Mapping[str, Any]) -> dict[str, Any]:

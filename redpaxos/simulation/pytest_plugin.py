@@ -5,12 +5,14 @@ pytest loads them when redpaxos is installed. If you have turned off the automat
     pytest_plugins = ["redpaxos.simulation.pytest_plugin"]      # in conftest.py
 
 `redpaxos_cluster` is a client of one node, and `redpaxos_nodes` a whole cluster; docs/testing-your-program.md shows
-both. `simulate` is for custom state machines; docs/state-machines.md shows it.
+both. `redpaxos_network` is for single actors; docs/paxos.md shows it. `simulate` is for custom state machines;
+docs/state-machines.md shows it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterator
+from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -21,6 +23,9 @@ if TYPE_CHECKING:
     from redpaxos.client import Client
     from redpaxos.simulation.runs.trials import Simulate
     from redpaxos.testing import LocalCluster
+    from redpaxos.textbook import Network
+
+_STOP_SECONDS = 60.0  # Only an actor that hangs takes this long.
 
 
 @pytest.fixture
@@ -55,8 +60,38 @@ def redpaxos_nodes(redpaxos_transport: Any, redpaxos_machines: Any) -> Iterator[
 
 
 @pytest.fixture
+def redpaxos_network(redpaxos_transport: Any, redpaxos_settings: Any) -> Iterator[Network]:
+    """Yield a network for the actors of redpaxos.textbook, and then stop every Pykka actor that the test has started.
+
+    That includes your application's actors, but not those that were already running::
+
+        def test_a_value_is_chosen(redpaxos_network):
+            Acceptor.start(redpaxos_network, 1, [1])
+            proposer = Proposer.start(redpaxos_network, 1, [1])
+            assert proposer.propose("blue").mine
+    """
+    import pykka
+
+    from redpaxos.testing.cluster import new_fakeredis, opener_for
+    from redpaxos.textbook import Network, memory_network
+
+    if redpaxos_transport == "memory":
+        connect = memory_network().connect
+    else:
+        connect = opener_for(new_fakeredis()[1] if redpaxos_transport == "fakeredis" else redpaxos_transport)
+    earlier = {actor.actor_urn for actor in pykka.ActorRegistry.get_all()}
+    yield Network(connect, settings=redpaxos_settings)
+    # A supervisor may start further actors while these stop.
+    while started := [actor for actor in pykka.ActorRegistry.get_all() if actor.actor_urn not in earlier]:
+        earlier.update(actor.actor_urn for actor in started)
+        with ExitStack() as stopping:  # The newest stops first, and one that hangs does not spare the others.
+            for actor in started:
+                stopping.callback(actor.stop, timeout=_STOP_SECONDS)
+
+
+@pytest.fixture
 def redpaxos_transport() -> Any:
-    """Return the transport of `redpaxos_nodes`; the default is fakeredis.
+    """Return the transport of `redpaxos_nodes` and `redpaxos_network`; the default is fakeredis.
 
     Override the fixture, or parametrize it::
 
@@ -83,7 +118,7 @@ def redpaxos_machines() -> Any:
 
 @pytest.fixture
 def redpaxos_settings() -> Any:
-    """Return the settings that `redpaxos_nodes` and `redpaxos_cluster` change; the default is none.
+    """Return the settings that `redpaxos_nodes`, `redpaxos_cluster` and `redpaxos_network` change; the default is none.
 
     Override the fixture, or parametrize it::
 
@@ -132,8 +167,8 @@ def _single_node(settings: Any) -> Iterator[Client]:
     from redpaxos.actors.storage.memory import MemoryStorage
     from redpaxos.client import Client
     from redpaxos.node import Node, NodeConfig
+    from redpaxos.node.config import changed_settings
     from redpaxos.paxos.settings import Settings
-    from redpaxos.testing.cluster import changed_settings
     from redpaxos.transport.memory import MemoryHub, MemoryTransport
 
     hub = MemoryHub()

@@ -10,8 +10,6 @@ from functools import partial
 from queue import Empty, SimpleQueue
 from typing import Any, Self, TypeVar
 
-import msgspec
-
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.health import Health
 from redpaxos.channels.names import Channels
@@ -19,9 +17,8 @@ from redpaxos.client import Client, thread_of
 from redpaxos.client.environment import connect_over
 from redpaxos.errors import AddressError
 from redpaxos.node import Node, NodeConfig
-from redpaxos.node.config import settings_as_numbers
+from redpaxos.node.config import changed_settings
 from redpaxos.node.options import load_machines
-from redpaxos.paxos.aliases import resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.futures import TIMEOUT_SECONDS
@@ -79,12 +76,12 @@ class LocalCluster:
         self.server = None
         client = transport
         if transport == "fakeredis":
-            self.server, client = _new_fakeredis()
+            self.server, client = new_fakeredis()
         is_private = _is_fake(client) or transport == "memory"  # On a real server, other tests may run a cluster too.
         default_name = "test" if is_private else f"test-{secrets.token_hex(4)}"
         self.name = name or default_name
         self.members = tuple(members)
-        self._open = partial(MemoryTransport, MemoryHub()) if transport == "memory" else _opener(client)
+        self._open = partial(MemoryTransport, MemoryHub()) if transport == "memory" else opener_for(client)
         self._settings = changed_settings(_SETTINGS, settings)
         self._nodes: dict[str, Node] = {}  # The nodes that have not been stopped.
         # Keyed by node and store name. Like disks, they survive a node's stop.
@@ -297,26 +294,7 @@ class _Cuttable:
         self._transport.close()
 
 
-def changed_settings(defaults: Settings, given: Settings | Mapping[str, float | timedelta] | None) -> Settings:
-    """Return `defaults` with the values in `given` applied. If `given` is a Settings object, return it unchanged.
-
-    Raises AddressError if a name or value is invalid.
-    """
-    if given is None:
-        return defaults
-    if isinstance(given, Settings):
-        return given
-    if not isinstance(given, Mapping):
-        raise AddressError(f"settings must be a dictionary, found {type(given).__name__}")
-    if unknown := sorted(given.keys() - set(Settings.__struct_fields__), key=str):
-        raise AddressError(f"there is no setting {unknown[0]!r}")
-    try:
-        return msgspec.convert(defaults.as_dict() | settings_as_numbers(resolve_aliases(given)), Settings).checked()
-    except (msgspec.ValidationError, ConfigurationError) as error:
-        raise AddressError(f"invalid settings: {error}") from error
-
-
-def _new_fakeredis() -> tuple[Any, Any]:
+def new_fakeredis() -> tuple[Any, Any]:
     """Return a new FakeServer, and a client of it."""
     try:
         import fakeredis
@@ -333,7 +311,7 @@ def _is_fake(client: object) -> bool:
     return any(kind.__module__.startswith("fakeredis") for kind in type(client).__mro__)
 
 
-def _opener(given: Any) -> Callable[[], Transport]:
+def opener_for(given: Any) -> Callable[[], Transport]:
     """Return a function that opens a transport. `given` is the user's function for that, a URL or a Redis client."""
     if callable(given):
         return partial(open_own, given)

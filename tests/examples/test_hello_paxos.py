@@ -64,7 +64,7 @@ def test_with_nothing_chosen_a_learner_raises_without_waiting(actors, monkeypatc
     monkeypatch.setattr("redpaxos.textbook._CATCH_UP_SECONDS", 3600)
     learner = actors.start(Learner)
     for acceptor in actors.acceptors:
-        with pytest.raises(UndecidedError, match=r"no chosen value$"):
+        with pytest.raises(UndecidedError, match=r"no chosen value: append"):
             learner.value()
         acceptor.stop()
 

@@ -7,7 +7,8 @@ from typing import Annotated
 import pytest
 
 from redpaxos import RejectedError
-from redpaxos.actors.textbook.member import Member, _takes_node
+from redpaxos.actors.textbook.arguments import takes_node
+from redpaxos.actors.textbook.member import Member
 from redpaxos.client.ephemeral import check_callback
 from redpaxos.once import once
 from redpaxos.once.keys import key_function, key_of_all_arguments
@@ -80,4 +81,4 @@ def test_a_transport_is_accepted(user):
 
 
 def test_the_constructor_of_an_actor_is_recognised(user):
-    assert _takes_node(user["Voter"], (), {})
+    assert takes_node(user["Voter"].__init__, (), {})

@@ -1,0 +1,79 @@
+"""Drop the messages between a member and the rest of its network while a test has cut the member off."""
+
+from collections.abc import Callable, Container, Sequence
+from functools import partial
+from threading import Thread
+from typing import Any
+
+from redpaxos.transport.base import Deliver, DeliverMany, Guest, HostingTransport, Transport
+
+
+class Link:
+    """The connection of one member to all others.
+
+    A member's node and its clients belong to one process, so they still reach each other while the link is cut.
+    """
+
+    def __init__(self, name: str, cut_off_names: Container[str]) -> None:
+        self._name = name
+        self._cut_off_names = cut_off_names
+        # The names of the member's node and clients.
+        self.own_names = {name}
+
+    @property
+    def is_cut(self) -> bool:
+        """Return whether the member is cut off."""
+        return self._name in self._cut_off_names
+
+    def passes(self, channel: str) -> bool:
+        """Return whether a payload on this channel may be sent or received now."""
+        if not self.is_cut:
+            return True
+        # An internal channel's name ends with TARGET:from:SENDER, and a target may have a suffix such as /desk.
+        head, _, sender = channel.partition(":from:")
+        target = head.rpartition(":")[2].partition("/")[0]
+        return {sender, target} <= self.own_names
+
+    def filtered(self, deliver: Deliver) -> Deliver:
+        """Return a function that calls `deliver` for the payloads that pass."""
+        return partial(self._deliver, deliver)
+
+    def subscribe_bulk(
+        self,
+        subscribe: Callable[[str, Deliver, DeliverMany], None],
+        channel: str,
+        deliver: Deliver,
+        deliver_many: DeliverMany,
+    ) -> None:
+        """Subscribe to a bursty channel with `subscribe`, and deliver only what passes."""
+        subscribe(channel, self.filtered(deliver), lambda many: deliver_many(many) if self.passes(channel) else None)
+
+    def _deliver(self, deliver: Deliver, channel: str, payload: bytes) -> None:
+        if self.passes(channel):
+            deliver(channel, payload)
+
+
+class LinkedTransport:
+    """A transport that silently drops what its link does not pass; see `Transport` for its methods."""
+
+    def __init__(self, transport: Transport, link: Link) -> None:
+        self._transport = transport
+        self._link = link
+        self.stats: Any = getattr(transport, "stats", None)  # A client's error messages name the servers.
+
+    def subscribe(self, channel: str, deliver: Deliver) -> None:
+        self._transport.subscribe(channel, self._link.filtered(deliver))
+
+    def publish(self, channel: str, payload: bytes) -> None:
+        if self._link.passes(channel):
+            self._transport.publish(channel, payload)
+
+    def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
+        if passed := [(channel, payload) for channel, payload in frames if self._link.passes(channel)]:
+            self._transport.publish_together(passed)
+
+    def host(self, guest: Guest) -> tuple[Thread, Callable[[], None]] | None:
+        return self._transport.host(guest) if isinstance(self._transport, HostingTransport) else None
+
+    def close(self) -> None:
+        self._transport.close()
