@@ -50,6 +50,11 @@ class Appender:
         """Whether forget_written() may have anything to drop."""
         return bool(self.unwritten or self._heads)
 
+    @property
+    def has_streams(self) -> bool:
+        """Whether the log has ever had an entry in a stream, even if that entry is not written yet."""
+        return bool(self._heads) or self.store_reader.has_streams()
+
     def append(
         self, slot: int, batch: Batch, first_revision: int, first_id_revision: int
     ) -> tuple[tuple[Entry, ...], tuple[Refusal, ...], bytes]:

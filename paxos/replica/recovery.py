@@ -79,6 +79,8 @@ class ReplicaCopy:
         self.first_slot = original.next_slot
         self._first_revision = original.next_revision
         self._entries: list[Entry] = []
+        # The notes of each slot from `first_slot` on.
+        self.notes: list[bytes] = []
         machines = {name: checked(name, make()) for name, make in makers}
         for name, machine in original.executor.machines.items():
             if machines.get(name) is machine:
@@ -90,7 +92,9 @@ class ReplicaCopy:
     def execute(self, votes: Iterable[SavedVote]) -> None:
         """Execute the votes that extend the copy's log."""
         for vote in highest_votes(votes, self.replica.next_slot):
-            for message in execute_as_chosen(self.replica, vote).send_local:
+            effects = execute_as_chosen(self.replica, vote)
+            self.notes += [record.notes for record in effects.persist if isinstance(record, Learned)]
+            for message in effects.send_local:
                 if isinstance(message, Executed):
                     self._entries += message.entries
         free_leftovers(self.replica)

@@ -83,7 +83,7 @@ def test_a_file_is_read_from_a_pipe():
         (lambda whole: whole[: whole.rindex(b"{")], "without a checksum"),
         (lambda whole: whole.replace(b"db-7", b"db-8"), "checksum does not match"),
         (lambda whole: whole * 2, "checksum does not match"),
-        (lambda whole: whole.replace(b'"format":1,"release":2', b'"format":3,"release":7'), "written by release 7"),
+        (lambda whole: whole.replace(b'"format":1,"release":2', b'"format":4,"release":9'), "written by release 9"),
     ],
 )
 def test_a_bad_file_is_rejected_before_any_node_is_contacted(redpaxos, tmp_path, spoil, text):
@@ -112,7 +112,7 @@ def test_a_failed_backup_keeps_the_previous_file(tmp_path):
         ({"cluster": "other"}, {}, "cluster 'other'"),
         ({"key_revision": 13}, {"cluster_id": ONE}, "key revision 13"),
         ({"log_revision": 8}, {"key_revision": 99}, "log revision 8"),
-        ({"format": 3}, {}, "format 3"),
+        ({"format": 4}, {}, "format 4"),
         ({"format": 2, "machines": ("bank",)}, {}, "state machine .bank."),
     ],
 )

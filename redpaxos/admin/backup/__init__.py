@@ -1,6 +1,7 @@
 """Back up a cluster to a file, and restore it into a new cluster. See docs/backup.md.
 
 file         the backup file format; writes a file atomically, and validates it
+log          which entries a backup lists, and the commands that rebuild a log from them
 mounts       creates and syncs files on network shares and mounted object stores, which lack some file operations
 scratch      a temporary directory for unfinished files, which is cleaned up even after a crash
 saving       writes a replica's state as a backup, decides which files it may overwrite, and reports omissions

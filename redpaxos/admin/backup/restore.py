@@ -11,25 +11,36 @@ of a user state machine.
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
-from itertools import islice, zip_longest
+from itertools import zip_longest
 
 from msgspec.msgpack import encode
 from msgspec.structs import astuple, replace
 
-from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, Header, KeyRecord, MachineRecord, R
+from redpaxos.admin.backup.file import (
+    SPARSE_FORMAT,
+    BackupFile,
+    DecreeRecord,
+    EntryRecord,
+    Header,
+    KeyRecord,
+    MachineRecord,
+    R,
+    StreamRecord,
+)
+from redpaxos.admin.backup.log import RestoredLog, by_command, remains_of
 from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.admin.backup.source import ATTEMPT_SECONDS, Source, ask
 from redpaxos.admin.report import read_reports
 from redpaxos.client import Client, thread_of
 from redpaxos.client.forgetting import forget_decrees
 from redpaxos.errors import CommandRaisedError, NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.paxos.batch import action_size, in_pages, trimmed_value
+from redpaxos.paxos.batch import action_size, in_pages
 from redpaxos.paxos.groups import decree_group
 from redpaxos.paxos.machines.kv.messages import Restoration, Restore, SavedKey, SetQuota
 from redpaxos.paxos.machines.loading import LOADER, LoadPiece
 from redpaxos.paxos.messages.backups import LoadLog
-from redpaxos.paxos.releases import APPEND_RELEASE, LOADING_RELEASE, QUOTA_RELEASE, TTL_RELEASE
-from redpaxos.paxos.values import Append, Command, LogCommand
+from redpaxos.paxos.releases import APPEND_RELEASE, LOADING_RELEASE, QUOTA_RELEASE, STREAM_RELEASE, TTL_RELEASE
+from redpaxos.paxos.values import Command, LogCommand
 from redpaxos.rpc.leaders import leads
 
 # These three divide the keys into steps. A resumed restore counts steps, so they are part of the file format.
@@ -52,7 +63,10 @@ def restore_backup(
     Raises RejectedError if the cluster has other data or lacks a state machine, and NotDoneError if this call wrote
     nothing. Raises OutcomeUnknownError if the backup may be partly restored; call this function again in that case.
     """
-    if backup.has_batches:
+    if backup.count(StreamRecord):
+        thread_of(client).require_release(STREAM_RELEASE, "a restore of streams", timeout)
+    # The placeholders for the entries that a sparse backup omits are batches too.
+    if backup.has_batches or backup.header.format >= SPARSE_FORMAT:
         thread_of(client).require_release(APPEND_RELEASE, "a restore of batches", timeout)
     # Keys are restored with their TTLs, and user state machines need an even later release.
     thread_of(client).require_release(LOADING_RELEASE if backup.header.machines else TTL_RELEASE, "a restore", timeout)
@@ -66,6 +80,12 @@ def restore_backup(
         message = f"the restore was interrupted; run it again to resume: {why}"
         raise OutcomeUnknownError(message, request_id="") from error
     return True
+
+
+def restore_warnings(client: Client, header: Header) -> Iterator[str]:
+    """Yield a warning for everything that a finished restore has left out because of the cluster version."""
+    if header.last_time and client.kv.release < STREAM_RELEASE:
+        yield f"the entries were restored without their times, because the cluster runs as 0.{client.kv.release}"
 
 
 def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> list[str]:
@@ -149,9 +169,9 @@ class _Loader:
                 self._execute(Restore(checksum, step, keys))
         self._load_quota()
         self._load_machines()
-        self._load_log()
+        untimed_end = self._load_log()
         self._load_decrees()
-        _verify(Source(self._client, self._timeout), self._backup, self._progress)
+        _verify(Source(self._client, self._timeout), self._backup, untimed_end, self._progress)
         self._execute(Restore(checksum, step + 1, is_last=True))
 
     def _records(self, kind: type[R], stage: str) -> Iterator[R]:
@@ -178,21 +198,28 @@ class _Loader:
                 why = f"state machine {piece.name!r} cannot be restored ({error.type_name}: {error.text})"
                 raise RejectedError(f"{why}: restore into a new cluster whose class reads the saved state") from error
 
-    def _load_log(self) -> None:
-        """Append the entries that the cluster's log lacks, and trim the log as the backup's log was trimmed."""
+    def _load_log(self) -> int:
+        """Append the entries that the cluster's log lacks, and trim the log as the backup's log was trimmed.
+
+        Return the revision below which entries may lack their times, because the cluster version had none.
+        """
+        keeps_times = self._client.kv.release >= STREAM_RELEASE
         summary = self._backup.summary
+        log = RestoredLog(self._backup, keeps_times=keeps_times)
         is_new_log = self._log_end() == 1  # Revisions are counted from 1.
         if is_new_log:
             # The backup starts at the first entry whose id is retained, and entries must keep their revisions.
-            self._client.begin_log_at(summary.first_id_revision, timeout=self._timeout)
-        begin = self._log_end()
-        entries = (entry for entry in self._records(EntryRecord, "restoring log entries") if entry.revision >= begin)
-        end = begin  # The first revision that the log lacks.
-        for page in in_pages(_commands(entries), lambda numbered: action_size(numbered[1]), _STEP_BYTES):
+            self._client.begin_log_at(log.first_revision, timeout=self._timeout)
+        end = self._log_end()  # The first revision that the log lacks.
+        # An earlier run may have preceded the upgrade, unless the backup has streams.
+        resumed_end = 0 if summary.streams else end
+        commands = log.commands(self._records(EntryRecord, "restoring log entries"), end)
+        for page in in_pages(commands, lambda numbered: action_size(numbered[1]), _STEP_BYTES):
             # The leader may accept only part of a page, so resend the rest until the log has all of it.
             while lacking := tuple(command for revision, command in page if revision >= end):
                 end = self._append(end, lacking)
         self._client.trim(summary.first_revision, timeout=self._timeout)
+        return resumed_end if keeps_times else end
 
     def _log_end(self) -> int:
         """Return the first revision that the leader's log lacks."""
@@ -246,16 +273,6 @@ class _Loader:
         )
 
 
-def _commands(entries: Iterator[EntryRecord]) -> Iterator[tuple[int, LogCommand]]:
-    """Yield the commands that produce these entries, each with its first revision."""
-    for first in entries:
-        if first.count:
-            values = tuple(entry.json.encode() for entry in (first, *islice(entries, first.count - 1)))
-            yield first.revision, Append(first.id, values, is_batch=True)
-        else:
-            yield first.revision, Command(first.id, first.json.encode())
-
-
 def _size_in_step(key: SavedKey) -> int:
     return len(key.key.encode()) + len(key.value) + _KEY_BYTES
 
@@ -274,13 +291,20 @@ def _pieces(key: KeyRecord) -> Iterator[SavedKey]:
         )
 
 
-def _verify(cluster: Source, backup: BackupFile, progress: Progress | None) -> None:
-    """Read everything back. Raises RejectedError at the first difference."""
+def _verify(cluster: Source, backup: BackupFile, untimed_end: int, progress: Progress | None) -> None:
+    """Read everything back. Raises RejectedError at the first difference.
+
+    The entries below `untimed_end` may lack their times.
+    """
+    # The streams keep the order of their last entries, even where the revisions of those entries change.
+    for found_stream, stream in zip_longest(cluster.streams(progress), backup.records(StreamRecord)):
+        if not (found_stream and stream) or replace(found_stream, revision=stream.revision) != stream:
+            raise _differs(f"the last version of stream {(stream or found_stream).name!r}")
     found_keys = tracked(cluster.saved_keys(), progress, "verifying keys", backup.count(KeyRecord))
     for found_key, key in zip_longest(found_keys, backup.records(KeyRecord)):
         if found_key != key:
             raise _differs(f"key {(key or found_key).key!r}")
-    _verify_log(cluster, backup, progress)
+    _verify_log(cluster, backup, untimed_end, progress)
     # A decree that is unconfirmed in the backup is decided in the restored cluster.
     decrees = (replace(decree, is_unconfirmed=False) for decree in backup.records(DecreeRecord))
     found_decrees = tracked(cluster.decrees(), progress, "verifying decrees", backup.count(DecreeRecord))
@@ -289,20 +313,28 @@ def _verify(cluster: Source, backup: BackupFile, progress: Progress | None) -> N
             raise _differs(f"decree {min(one.name for one in (found, decree) if one)!r}")
 
 
-def _verify_log(cluster: Source, backup: BackupFile, progress: Progress | None) -> None:
+def _verify_log(cluster: Source, backup: BackupFile, untimed_end: int, progress: Progress | None) -> None:
     """Compare the restored log with the backup, allowing for entries that the new cluster has already trimmed."""
-    saved = backup.records(EntryRecord)
-    for found in tracked(cluster.entries(), progress, "verifying log entries", backup.count(EntryRecord)):
-        # `saved` is one iterator, so this skips the entries that the cluster has trimmed away.
-        entry = next((entry for entry in saved if entry.revision == found.revision), None)
-        if entry is not None and entry.revision < cluster.summary.first_revision:
-            # The new cluster has trimmed this entry, and keeps only a digest of its value.
-            entry = replace(entry, json=trimmed_value(entry.json.encode()).decode())
-            if not entry.id:
-                # For an entry without an id, the cluster may keep only the revision.
-                entry = replace(entry, json=found.json, count=found.count)
-        if found != entry:
-            raise _differs(f"revision {found.revision} of the log")
+
+    def remains(entries: list[EntryRecord]) -> list[EntryRecord]:
+        if entries[0].revision < max(cluster.summary.first_id_revision, backup.summary.first_id_revision):
+            return []
+        return remains_of(entries, cluster.summary.first_revision)
+
+    saved = by_command(
+        tracked(backup.records(EntryRecord), progress, "verifying log entries", backup.count(EntryRecord))
+    )
+    upcoming = next(saved, None)
+    for found in by_command(cluster.entries(lists_removed=False)):
+        expected: list[EntryRecord] = []
+        while upcoming and upcoming[0].revision <= found[-1].revision:
+            expected += remains(upcoming)
+            upcoming = next(saved, None)
+        if found[0].revision < untimed_end and not found[0].time:
+            expected = [replace(entry, time=0) for entry in expected]
+        for pair in zip_longest(remains(found), expected):
+            if pair[0] != pair[1]:
+                raise _differs(f"revision {min(entry.revision for entry in pair if entry)} of the log")
     if cluster.moment.end_revision != backup.header.log_revision + 1:
         raise _differs("the end of the log")
 

@@ -6,6 +6,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
 from itertools import chain, groupby
+from operator import attrgetter
 from pathlib import Path
 from typing import BinaryIO
 
@@ -13,7 +14,9 @@ import msgspec
 from msgspec.structs import astuple
 
 from redpaxos.admin.backup.file import (
-    FORMAT,
+    MACHINES_FORMAT,
+    PLAIN_FORMAT,
+    SPARSE_FORMAT,
     BackupFile,
     DecreeRecord,
     EntryRecord,
@@ -21,30 +24,35 @@ from redpaxos.admin.backup.file import (
     KeyRecord,
     MachineRecord,
     Record,
+    StreamRecord,
     Summary,
     read_header,
     write_file,
     write_records,
 )
+from redpaxos.admin.backup.log import PLACEHOLDER, by_command, remains_of
 from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.loading import Image
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup, Section
+from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
 
 KEEP_ADVICE = "name a new file, or replace this one with --force"
 
 # Each piece of a machine becomes one command, which has to fit into 64 KiB.
 _PIECE_BYTES = 48_000
-# A backup without user state machines uses the older format, so that older releases can read it.
-_FORMAT_WITHOUT_MACHINES = 1
+# A backup without streams stays readable for older releases, unless that takes more lines than this.
+_NEEDLESS_ENTRY_COUNT = 1000
+# How many pages of the trimmed entries are searched for such lines.
+_SAMPLE_COUNT = 32
 
 
 class State(ABC):
     """A point-in-time view of one replica's state, read page by page (paxos/requests/backups.py).
 
-    Read its keys and state machine images before its entries.
+    Read its streams first, and its keys and state machine images before its entries.
     """
 
     # See the Header fields of the same names.
@@ -89,8 +97,45 @@ class State(ABC):
             encoded += piece
         return msgspec.msgpack.decode(encoded, type=dict[str, Image])
 
-    def entries(self) -> Iterator[EntryRecord]:
-        """Yield the entries whose ids are retained. The summary records how far the log was trimmed meanwhile."""
+    def streams(self, progress: Progress | None = None) -> list[StreamRecord]:
+        """Return the last version of every stream, in the order of their revisions."""
+        last = {stream.name: stream for stream in tracked(self._versions(), progress, "reading streams")}
+        self.summary.streams = len(last)
+        return sorted(last.values(), key=attrgetter("revision"))
+
+    def _versions(self) -> Iterator[StreamRecord]:
+        """Yield the last version of each run that the replica still has, the oldest first."""
+        slot = 0
+        while self.moment.has_streams and slot < self.moment.slot:
+            page = self._read(Section.STREAMS, slot)
+            yield from (StreamRecord(run.stream, run.last_version, run.revision + run.count - 1) for run in page.runs)
+            slot = page.position
+
+    def has_many_needless_entries(self) -> bool:
+        """Return whether a sparse backup would be much shorter, and the cluster can no longer be downgraded.
+
+        A long range of trimmed entries is only sampled, because the answer affects nothing but the size of the file.
+        """
+        if self.moment.release < STREAM_RELEASE:
+            return False
+        count = 0
+        revision = 0
+        for remaining_count in range(_SAMPLE_COUNT, 0, -1):
+            page = self._read(Section.LOG_SAMPLE, revision)
+            end = min(page.first_revision, self.moment.end_revision)
+            begin = max(revision, page.first_id_revision)
+            page_end = min(page.position + len(page.entries), end)
+            count += max(0, page_end - begin) - sum(1 for entry in page.entries if entry.id and entry.revision < end)
+            revision = max(page_end, begin + (end - begin) // remaining_count)
+            if count > _NEEDLESS_ENTRY_COUNT or revision >= end:
+                break
+        return count > _NEEDLESS_ENTRY_COUNT
+
+    def entries(self, *, lists_removed: bool = True) -> Iterator[EntryRecord]:
+        """Yield the entries from the first id on. The summary records how far the log was trimmed meanwhile.
+
+        Without `lists_removed`, trimmed entries of which the replica has kept nothing may be omitted.
+        """
         summary = self.summary
         end = self.moment.end_revision
         revision = 0
@@ -101,16 +146,26 @@ class State(ABC):
             summary.first_revision = max(summary.first_revision, min(page.first_revision, end))
             summary.first_id_revision = max(summary.first_id_revision, min(page.first_id_revision, end))
             revision = max(revision, page.first_id_revision)
+            if lists_removed:
+                yield from (EntryRecord(number, "", PLACEHOLDER) for number in range(revision, min(page.position, end)))
+            revision = max(revision, page.position)
             begins_there = bool(page.entries) and page.entries[0].revision == revision
             if revision < end and not begins_there:
                 raise NotDoneError(f"node {self.node} does not have revision {revision} of the log: try again")
             yield from (
-                EntryRecord(entry.revision, entry.id, entry.value.decode(), entry.count)
+                EntryRecord(
+                    entry.revision, entry.id, entry.value.decode(), entry.count, entry.time, entry.stream, entry.version
+                )
                 for entry in page.entries
                 if entry.revision < end
             )
             revision += len(page.entries)
         summary.entries = end - summary.first_revision  # Only the entries that still have their values count.
+
+    def sparse_entries(self) -> Iterator[EntryRecord]:
+        """Like entries(), but yield only what remains of the trimmed entries."""
+        for entries in by_command(self.entries(lists_removed=False)):
+            yield from remains_of(entries, self.summary.first_revision)
 
     def decrees(self) -> Iterator[DecreeRecord]:
         """Yield the decrees by name, and count them in the summary."""
@@ -124,7 +179,7 @@ class State(ABC):
             yield decree
 
     def _read(self, section: Section, position: int) -> BackupPage:
-        page = self._ask(ReadBackup(0, self._backup_number, section, position, self._has_votes))
+        page = self._ask(ReadBackup(0, self._backup_number, section, position, self._has_votes, RELEASE))
         if page.problem:
             raise NotDoneError(f"node {self.node} cannot continue, because {page.problem}: try again")
         return page
@@ -181,9 +236,12 @@ def save(
         raise RejectedError(
             "the cluster has only a part of its data, because a restore is not finished: run redpaxos restore again"
         )
+    streams = state.streams(progress)
     images = state.images()
+    is_sparse = bool(streams) or state.has_many_needless_entries()
+    dense_format = MACHINES_FORMAT if images else PLAIN_FORMAT
     header = Header(
-        format=FORMAT if images else _FORMAT_WITHOUT_MACHINES,
+        format=SPARSE_FORMAT if is_sparse else dense_format,
         release=RELEASE,
         cluster=cluster,
         node=state.node,
@@ -200,6 +258,7 @@ def save(
         unconfirmed_slot_count=state.unconfirmed_slot_count,
         voters=state.voters,
         votes_left_out=state.votes_left_out,
+        last_time=moment.last_time,
     )
     if header.machines_left_out and not allow_missing_machines:
         raise RejectedError(
@@ -211,7 +270,8 @@ def save(
         [header],
         tracked(state.saved_keys(), progress, "saving keys", moment.key_count),
         tracked(_pieces(images), progress, "saving state machine chunks"),
-        tracked(state.entries(), progress, "saving log entries"),
+        streams,
+        tracked(state.sparse_entries() if is_sparse else state.entries(), progress, "saving log entries"),
         tracked(state.decrees(), progress, "saving decrees"),
         [state.summary],
     )

@@ -96,8 +96,8 @@ def backup(
 ) -> None:
     """Save the cluster's data to a backup file.
 
-    Saves the keys, log, decrees and custom state machines while the cluster is running. Locks and other ephemeral keys
-    are not saved. Use - as FILE to write to standard output.
+    Saves the keys, log, streams, decrees and custom state machines while the cluster is running. Locks and other
+    ephemeral keys are not saved. Use - as FILE to write to standard output.
 
     An existing FILE is replaced atomically, and only if it is an older backup of the same cluster. If no quorum
     responds within --timeout, saves the data of the most up-to-date node and warns about what may be missing.
@@ -197,15 +197,17 @@ def restore(*, file: BinaryIO, cluster: Cluster, timeout: float, as_json: bool) 
     Exits with 3, without writing anything, if FILE is corrupt or the cluster has other data. After an interruption or
     exit code 5, run the command again to resume. Warns if the original cluster is still running.
     """
-    from redpaxos.admin.backup.restore import restore_backup
+    from redpaxos.admin.backup.restore import restore_backup, restore_warnings
 
     saved = _read_backup(file)
     with cluster.connect() as client, _progress_line() as progress:
         is_new = restore_backup(client, saved, timeout=timeout, progress=progress)
+        warnings = list(restore_warnings(client, saved.header)) if is_new else []
     if not is_new:
         say("this backup was restored into this cluster before; nothing was changed now, and later writes stay")
     outcome = "restored and verified" if is_new else "already restored"
-    _report(outcome, saved.header, saved.summary, *_of_former_cluster(cluster, saved.header), as_json=as_json)
+    warnings += _of_former_cluster(cluster, saved.header)
+    _report(outcome, saved.header, saved.summary, *warnings, as_json=as_json)
 
 
 def _read_backup(file: BinaryIO) -> "BackupFile":
@@ -330,4 +332,5 @@ def _report(outcome: str, header: "Header", summary: "Summary", *more_warnings: 
     else:
         decrees = f"decrees {summary.decrees}, forgotten decrees {summary.forgotten_decrees}"
         machines = f", state machines {len(header.machines)}" if header.machines else ""
-        print_line(f"{outcome}: keys {summary.keys}, log entries {summary.entries}, {decrees}{machines}")
+        streams = f", streams {summary.streams}" if summary.streams else ""
+        print_line(f"{outcome}: keys {summary.keys}, log entries {summary.entries}, {decrees}{machines}{streams}")

@@ -1,0 +1,150 @@
+"""A node serves the last versions of streams as of a backup's moment, and loads versions and times."""
+
+import pytest
+
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.backups import LoadLog, ReadBackup, Section
+from redpaxos.paxos.messages.local import Chosen, Expired
+from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
+from redpaxos.paxos.replica.purge import PURGE
+from redpaxos.paxos.requests.backups import BackupHandler
+from redpaxos.paxos.storage.records import Truncated
+from redpaxos.paxos.values import Append, Command, Part, Trim, Upgrade
+from tests.unit.node_context import FIRST, started
+from tests.unit.replica.test_recovery import execute, vote
+from tests.unit.requests.test_backups import restoring
+from tests.unit.requests.test_retention import Node, command
+
+MINUTE = 60_000
+
+
+def append(stream):
+    return Append("", (b"1",), parts=(Part(stream, 1),))
+
+
+def chosen(node, *actions):
+    slot = node.replica.next_slot
+    return Chosen(slot, FIRST, vote(slot, *actions).value)
+
+
+def learn(node, *actions):
+    """Execute a slot for each action, without purging."""
+    for action in actions:
+        node.store.write(node.replica.handle("p1", chosen(node, action)).persist, sync=False)
+        node.replica.flush()
+
+
+def node_with(*actions, **settings):
+    node = Node(**settings)
+    learn(node, Upgrade(STREAM_RELEASE), *actions)
+    return node
+
+
+def purge(node):
+    """Truncate every slot, and purge as far as possible. Return whether the purge still waits."""
+    node.store.write([Truncated(LOG, node.replica.next_slot)], sync=True)
+    while (effects := node.roles.handle("", Expired(PURGE))).persist:
+        node.store.write(effects.persist, sync=True)
+    return PURGE in started(effects)
+
+
+def read(node, section, position=0, *, backup=1, has_votes=False, release=STREAM_RELEASE):
+    request = ReadBackup(7, backup, section, position, has_votes, release)
+    return next((send.message for send in node.roles.role(BackupHandler).handle("c", request).send), None)
+
+
+def versions(node, **options):
+    end_slot = read(node, Section.MOMENT, **options).moment.slot
+    found = {}
+    slot = 0
+    while slot < end_slot:
+        page = read(node, Section.STREAMS, slot, **options)
+        assert not page.problem
+        found |= {run.stream: run.last_version for run in page.runs}
+        slot = page.position
+    return found
+
+
+@pytest.mark.parametrize("page_bytes", [1, 10_000])
+def test_a_version_that_is_superseded_during_a_backup_is_purged_only_after_it_was_read(page_bytes):
+    node = node_with(append("a"), append("b"), append("b"), Trim(4, 4), page_bytes=page_bytes)
+    purge(node)
+    read(node, Section.MOMENT)
+    learn(node, append("a"), append("c"), command("last"), Trim(6, 6))
+    assert purge(node)
+    read(node, Section.LOG_SAMPLE)
+    assert purge(node)
+    assert versions(node) == {"a": 1, "b": 2}
+    read(node, Section.LOG)
+    assert not purge(node)
+    assert versions(node, backup=2) == {"a": 2, "b": 2, "c": 1}
+
+
+def test_an_abandoned_backup_stops_pausing_the_purge_and_cannot_continue():
+    node = node_with(append("a"))
+    read(node, Section.MOMENT)
+    node.context.time.milliseconds += MINUTE - 1
+    assert read(node, Section.STREAMS).runs
+    node.context.time.milliseconds += MINUTE - 1
+    read(node, Section.LOG, backup=2)
+    assert purge(node)
+    node.context.time.milliseconds += 1
+    assert not purge(node)
+    assert "waited for a minute" in read(node, Section.STREAMS).problem
+
+
+def test_a_backup_of_a_log_without_streams_serves_any_client_and_does_not_pause_the_purge():
+    node = node_with(command("a"))
+    assert not read(node, Section.MOMENT, release=0).moment.has_streams
+    assert not purge(node)
+
+
+def test_the_first_stream_counts_before_it_is_written():
+    node = node_with()
+    effects = node.replica.handle("p1", chosen(node, append("a")))
+    assert "the log has streams" in read(node, Section.MOMENT, release=0).problem
+    assert read(node, Section.MOMENT).moment.has_streams
+    assert read(node, Section.STREAMS) is None
+    node.store.write(effects.persist, sync=False)
+    assert versions(node) == {"a": 1}
+
+
+@pytest.mark.parametrize("page_bytes", [1, 10_000])
+def test_votes_continue_the_versions_whatever_the_cluster_chooses_later(page_bytes):
+    node = node_with(append("a"), append("b"), page_bytes=page_bytes)
+    execute(node, vote(3, append("a")), vote(4), vote(5, append("c")))
+    learn(node, append("b"), append("other"), command("last"), Trim(5, 5))
+    assert purge(node)
+    assert versions(node, has_votes=True) == {"a": 2, "b": 1, "c": 1}
+
+
+def test_an_old_client_is_refused_if_only_a_vote_has_a_stream():
+    node = node_with()
+    execute(node, vote(1, append("a")))
+    assert "the log has streams" in read(node, Section.MOMENT, has_votes=True, release=0).problem
+    assert not purge(node)
+
+
+def test_only_a_new_client_gets_pages_that_skip_removed_entries():
+    anonymous = Append("", (b"0",) * 5)
+    node = node_with(anonymous, command("a"), anonymous, command("b"), Trim(12, 1))
+    purge(node)
+    pages = [read(node, Section.LOG, revision) for revision in (0, 6, 7, 12)]
+    assert [(page.position, page.entries[0].id) for page in pages] == [(6, "a"), (6, "a"), (12, "b"), (12, "b")]
+    assert [entry.revision for entry in read(node, Section.LOG, release=0).entries] == list(range(1, 13))
+
+
+def test_loaded_entries_get_their_own_versions_and_times_or_none():
+    node = restoring(STREAM_RELEASE)
+    node.context.time.unix_milliseconds = 900
+    timed = Append("", (b"4",), parts=(Part("a", 1, version=7),), time=500)
+    node.receive(LoadLog(7, 1, (Command("old", b"1"), Append("", (b"2",), True), timed)))
+    found = [(entry.id, entry.count, entry.time, entry.version) for entry in read(node, Section.LOG).entries]
+    assert found == [("old", 0, 0, 0), ("", 1, 0, 0), ("", 0, 500, 7)]
+    assert read(node, Section.MOMENT).moment.last_time == 500
+
+
+@pytest.mark.parametrize("loaded", [append("a"), Append("", (b"1",), time=500)])
+def test_streams_and_times_are_not_loaded_before_the_upgrade_is_finalized(loaded):
+    node = restoring(APPEND_RELEASE)
+    assert "streams and times need release 8" in node.receive(LoadLog(7, 1, (loaded,)))[0].problem
