@@ -154,7 +154,7 @@ def test_streams_survive_an_often_interrupted_restore_and_a_second_backup(saved,
             raise OutcomeUnknownError("no answer", request_id="")
         return page
 
-    with running(redis_server, tmp_path / f"first-{directory.name}", batch_bytes=64, **PURGING) as (cluster, client):
+    with running(redis_server, tmp_path / f"first-{directory.name}", batch_bytes=64, **PURGING) as (cluster, _):
         with patch.object(restore, "ask", fail_after_each_slot):
             while (result := run(cluster, f"restore {directory / 'offline'} --timeout 20"))[0] == 5:
                 assert "interrupted" in result[1]

@@ -36,6 +36,7 @@ from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.loading import Image
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup, Section
+from redpaxos.paxos.notes import decode_notes
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
 
@@ -108,7 +109,8 @@ class State(ABC):
         slot = 0
         while self.moment.has_streams and slot < self.moment.slot:
             page = self._read(Section.STREAMS, slot)
-            yield from (StreamRecord(run.stream, run.last_version, run.revision + run.count - 1) for run in page.runs)
+            runs = (run for notes in page.notes for run in decode_notes(notes).runs)
+            yield from (StreamRecord(run.stream, run.last_version, run.revision + run.count - 1) for run in runs)
             slot = page.position
 
     def has_many_needless_entries(self) -> bool:

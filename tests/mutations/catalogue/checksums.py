@@ -63,4 +63,13 @@ MUTANTS = (
         "a damaged state is never backed up",
         STATE + "test_a_damaged_state_completes_no_backup[value]",
     ),
+    Mutant(
+        "the purge continues while a backup reads the streams",
+        "Purge.handle",
+        "self._time.milliseconds < self._replica.purge_paused_until_milliseconds",
+        "False",
+        "a backup has the last version of every stream",
+        "tests/unit/requests/test_backup_streams.py::"
+        "test_a_version_that_is_superseded_during_a_backup_is_purged_only_after_it_was_read[1]",
+    ),
 )

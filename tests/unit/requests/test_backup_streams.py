@@ -5,6 +5,7 @@ import pytest
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.backups import LoadLog, ReadBackup, Section
 from redpaxos.paxos.messages.local import Chosen, Expired
+from redpaxos.paxos.notes import decode_notes
 from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.requests.backups import BackupHandler
@@ -60,7 +61,7 @@ def versions(node, **options):
     while slot < end_slot:
         page = read(node, Section.STREAMS, slot, **options)
         assert not page.problem
-        found |= {run.stream: run.last_version for run in page.runs}
+        found |= {run.stream: run.last_version for notes in page.notes for run in decode_notes(notes).runs}
         slot = page.position
     return found
 
@@ -84,7 +85,7 @@ def test_an_abandoned_backup_stops_pausing_the_purge_and_cannot_continue():
     node = node_with(append("a"))
     read(node, Section.MOMENT)
     node.context.time.milliseconds += MINUTE - 1
-    assert read(node, Section.STREAMS).runs
+    assert read(node, Section.STREAMS).notes
     node.context.time.milliseconds += MINUTE - 1
     read(node, Section.LOG, backup=2)
     assert purge(node)
