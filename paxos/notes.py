@@ -7,13 +7,10 @@ derive them, and the log's hash covers them. Most slots without streams have no 
 
 from bisect import bisect_right
 from collections.abc import Sequence
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 
 import msgspec
 from msgspec import Raw, Struct
-from msgspec.structs import replace
-
-from redpaxos.paxos.values import Entry
 
 
 class Run(Struct, frozen=True, array_like=True, gc=False):
@@ -83,20 +80,16 @@ def has_runs(content: bytes) -> bool:
     return bool(content) and not content.startswith(_WITHOUT_RUNS)
 
 
-def with_notes(entries: tuple[Entry, ...], notes: Notes) -> tuple[Entry, ...]:
-    """Return consecutive entries of one slot with their streams, their versions and their corrected times."""
-    if notes is NO_NOTES or not entries:
-        return entries
-    result = list(entries)
+def noted_columns(content: bytes, revisions: range, batch_time: int) -> tuple[list[int], list[str], list[int]]:
+    """Return the time, the stream and the version of each of these entries of a slot with these notes."""
+    notes = decode_notes(content)
+    times = [batch_time] * len(revisions)
+    streams = [""] * len(revisions)
+    versions = [0] * len(revisions)
     if notes.times:
-        result = [replace(entry, time=notes.time_of(entry.revision, entry.time)) for entry in entries]
-    first = entries[0].revision
-    end = first + len(entries)
-    # The last run that begins at or before the first entry may contain that entry.
-    begin_index = max(0, bisect_right(notes.runs, first, key=attrgetter("revision")) - 1)
-    end_index = bisect_right(notes.runs, end - 1, key=attrgetter("revision"))
-    for run in notes.runs[begin_index:end_index]:
-        for revision in range(max(first, run.revision), min(end, run.revision + run.count)):
-            version = run.version + revision - run.revision
-            result[revision - first] = replace(result[revision - first], stream=run.stream, version=version)
-    return tuple(result)
+        times = [notes.time_of(revision, batch_time) for revision in revisions]
+    for run in notes.runs:
+        for revision in range(max(run.revision, revisions.start), run.revision + run.count):
+            streams[revision - revisions.start] = run.stream
+            versions[revision - revisions.start] = run.version + revision - run.revision
+    return times, streams, versions

@@ -9,7 +9,7 @@ from redpaxos.paxos.storage.reader import DecodedSlot
 _LIMIT_BYTES = 32 * 1024 * 1024
 # The memory overhead of a slot and of a command, in addition to their content.
 _SLOT_BYTES = 500
-_COMMAND_BYTES = 110
+_COMMAND_BYTES = 135
 
 
 class SlotCache:

@@ -90,7 +90,7 @@ class Appender:
             revision = first_revision + len(entries)
             if isinstance(command, Command):
                 time = max(batch.time, self.last_time)
-                new: tuple[Entry, ...] = (Entry(revision, slot, batch.ballot, command.id, command.value, 0, time),)
+                new = (Entry(revision, slot, batch.ballot, command.id, command.value, 0, time),)
             else:
                 own_runs = self._admit(command, index, revision, first_id_revision)
                 if isinstance(own_runs, Refusal):
