@@ -94,6 +94,8 @@ class Counter(Described):
 class Ids(Described):
     """A generator of unique ids (1, 2, 3 and so on), created by `client.ids`. Threads may share it.
 
+    After a restore from a backup the ids jump, as fencing tokens do, so store them in 64-bit columns.
+
     >>> invoices = cluster.ids("invoices")
     >>> invoices.next(), invoices.next()
     (1, 2)
@@ -113,7 +115,8 @@ class Ids(Described):
         It takes one command, however many callers there are.
         After NotDoneError or OutcomeUnknownError call it again. After OutcomeUnknownError an id may be skipped.
         """
-        # A key's `version` counts its writes, so each write gives the next id.
+        # A key's `version` counts its writes, so each write gives the next id. The store recognizes this key, and
+        # advances its version after a restore (paxos/machines/kv/store.py).
         counted = self._store.txn([], [Put(self._key, b""), Get(self._key)], timeout=timeout)
         return expect(counted.results[1], Found).items[0].version
 

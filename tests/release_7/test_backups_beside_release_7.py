@@ -59,7 +59,7 @@ def test_backups_without_streams_are_exchanged_and_entries_never_get_the_time_of
     for number, (prefix, file, release, expected) in enumerate(cases):
         with running(redis_server, tmp_path / f"target-{number}", highest_release=release) as (cluster, _):
             code, said = run_with(prefix, cluster, "restore", tmp_path / file)
-            assert (code, "without their times" in said) == (0, release == 7), said
+            assert (code, "without their times" in said, "ids() may" in said) == (0, release == 7, release == 7), said
             assert kept_entries(cluster) == expected
     with Cluster(redis_server, tmp_path / "old", ["n1"], name="old-nodes") as cluster, cluster.client() as client:
         cluster.start(release=releases[7])
@@ -67,3 +67,18 @@ def test_backups_without_streams_are_exchanged_and_entries_never_get_the_time_of
         assert run(cluster, f"restore {tmp_path / 'by-new'} --timeout 20")[0] == 0
         assert kept_entries(cluster) == untimed
         assert run(cluster, f"backup {tmp_path / 'of-old-nodes'} --timeout 20")[0] == 0
+
+
+def test_ids_jump_after_every_restore_for_clients_of_both_releases(redis_server, tmp_path, releases):
+    with running(redis_server, tmp_path / "issuing") as (cluster, client):
+        assert client.ids("known").next(timeout=20) == 1
+        assert run(cluster, f"backup {tmp_path / 'file'} --timeout 20")[0] == 0
+        issued = {name: client.ids(name).next(timeout=20) for name in ("known", "later")}
+    for number in range(2):
+        with running(redis_server, tmp_path / f"jumping-{number}") as (cluster, client):
+            assert run(cluster, f"restore {tmp_path / 'file'} --timeout 20")[0] == 0
+            with releases[7].client(cluster) as old:
+                for name, last in issued.items():
+                    first = old("client.ids(name).next(timeout=20)", name=name)
+                    issued[name] = client.ids(name).next(timeout=20)
+                    assert last < first == issued[name] - 1

@@ -341,6 +341,8 @@ class Restoration(Struct, frozen=True, array_like=True, gc=False):
     backup: str
     step_count: Slot = 0
     is_done: bool = False
+    # The revision to which the restore advanced the store, and above which ids continue; 0 before release 8.
+    revision: Revision = 0
 
 
 KeyValueCommand = Operation | CompareAndSet | Transaction | ExemptTransaction | Restore | Add | ClaimFree | SetQuota

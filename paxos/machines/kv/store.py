@@ -72,7 +72,7 @@ from redpaxos.paxos.machines.kv.snapshot import FrozenKeys, StoreState, from_par
 from redpaxos.paxos.machines.kv.traits import features_after, traits_of
 from redpaxos.paxos.machines.kv.usage import usage_page
 from redpaxos.paxos.machines.port import LARGE_BYTES, Waiter
-from redpaxos.paxos.releases import CHECKSUM_RELEASE, FIRST_RELEASE
+from redpaxos.paxos.releases import CHECKSUM_RELEASE, FIRST_RELEASE, STREAM_RELEASE
 
 _HISTORY_COUNT = 100_000
 _HISTORY_BYTES = 64 * 1024 * 1024
@@ -92,6 +92,8 @@ _RESTORING = "a backup is being restored into this cluster: wait until redpaxos 
 _OTHER_DATA = "the cluster has other data than the earlier steps of this restore"
 # Python converts up to 640 digits under any configuration.
 _NUMBER = re.compile(rb"-?[0-9]{1,600}")
+# The key of an id generator, whose version is the last id (redpaxos/recipes/counters.py).
+_IDS_KEY = re.compile(r"ids/.+/#", re.DOTALL)
 
 
 class KeyValue:
@@ -119,6 +121,8 @@ class KeyValue:
         self._missing_features = features_after(FIRST_RELEASE)
         # Whether digests and snapshots include the checksums of all keys.
         self._shares_checksums = False
+        # Whether a restore makes the ids jump.
+        self._advances_ids = False
         self.lifetimes = Lifetimes()
         # Returns the log clock at the slot being executed. Set by the executor.
         self.log_clock: Callable[[], int] = lambda: 0
@@ -135,6 +139,7 @@ class KeyValue:
     def turn_to(self, release: int) -> None:
         """Enable the commands of this release."""
         self._missing_features = features_after(release)
+        self._advances_ids = release >= STREAM_RELEASE
         if release >= CHECKSUM_RELEASE and not self._shares_checksums:
             self._shares_checksums = True
             # Until now, each replica summed from its own last snapshot. Restart all sums from the current keys.
@@ -376,7 +381,8 @@ class KeyValue:
         """Execute one operation, alone or as part of a transaction."""
         match operation:
             case Put():
-                return self._put(operation)
+                # Only transactions reach this case.
+                return self._put(operation, self._lowest_version(operation.key))
             case Append(prefix, value, ephemeral):
                 return self._put(Put(appended_key(prefix, self._revision + 1), value, ephemeral=ephemeral))
             case Delete():
@@ -430,8 +436,8 @@ class KeyValue:
             self._items = Items()
             self.quota.items = self._items
             self.lifetimes = Lifetimes()
-            self.restoration = Restoration(command.backup)
             self._latest_revision = max(self._revision, command.revision)
+            self.restoration = Restoration(command.backup, revision=self._latest_revision if self._advances_ids else 0)
             self._history.restore(self._latest_revision + 1, ())
         if self.restoration is None or self.restoration.backup != command.backup:
             return Malformed(_OTHER_DATA)
@@ -441,7 +447,7 @@ class KeyValue:
         if command.step == self.restoration.step_count and not self.restoration.is_done:
             load_keys(command.keys, self._items, self.lifetimes)
             self._free_keys = FreeKeys(self._items, self._history)  # These keys are not in the history.
-            self.restoration = Restoration(command.backup, command.step + 1, command.is_last)
+            self.restoration = replace(self.restoration, step_count=command.step + 1, is_done=command.is_last)
             self.is_restoring = not command.is_last
         return Written(self._latest_revision)
 
@@ -554,7 +560,17 @@ class KeyValue:
         history.kept_bytes = kept_bytes
         return list(map(encode, map(Written, range(first, revision + 1))))
 
-    def _put(self, command: Put) -> Written:
+    def _lowest_version(self, key: str) -> int:
+        """Return the lowest version that a transaction's put may give this key.
+
+        An id never exceeds the revision at which it is issued. So ids above the revision of a restore exceed those
+        issued after the backup, even by a generator that the backup does not contain.
+        """
+        if self.restoration is None or not _IDS_KEY.fullmatch(key):
+            return 1
+        return self.restoration.revision + 1
+
+    def _put(self, command: Put, lowest_version: int = 1) -> Written:
         """Write a key, clearing its previous time to live and session."""
         previous = self._items.find(command.key)
         revision = self._revision + 1
@@ -566,6 +582,10 @@ class KeyValue:
         created, version = (revision, 1) if previous is None else (previous.created, previous.version + 1)
         item = Item(command.key, command.value, revision, created, version, session)
         self._items.put(item)
+        # This is a second write, because Items recognizes a new key by its version 1.
+        if version < lowest_version:
+            item = replace(item, version=lowest_version)
+            self._items.put(item)
         if session:
             self._session_keys.add(item)
         self._record(item)

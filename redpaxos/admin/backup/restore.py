@@ -83,9 +83,13 @@ def restore_backup(
 
 
 def restore_warnings(client: Client, header: Header) -> Iterator[str]:
-    """Yield a warning for everything that a finished restore has left out because of the cluster version."""
-    if header.last_time and client.kv.release < STREAM_RELEASE:
-        yield f"the entries were restored without their times, because the cluster runs as 0.{client.kv.release}"
+    """Yield a warning for everything that a finished restore could not do because of the cluster version."""
+    release = client.kv.release
+    if release >= STREAM_RELEASE:
+        return
+    yield f"ids() may repeat the numbers that it issued after the backup, because the cluster version is 0.{release}"
+    if header.last_time:
+        yield f"the entries were restored without their times, because the cluster version is 0.{release}"
 
 
 def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> list[str]:

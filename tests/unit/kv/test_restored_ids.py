@@ -1,0 +1,53 @@
+"""After a restore, id generators continue above the revision to which the restore advanced the store."""
+
+import pytest
+from msgspec.msgpack import decode
+
+from redpaxos.paxos.machines.kv.messages import Branch, Get, Put, Restore, SavedKey, Transaction, encode
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.recipes.keys import prefix_of
+
+KNOWN = prefix_of("ids", "known")
+LATER = prefix_of("ids", "used\nlater")
+
+
+def restored(release=RELEASE):
+    store = KeyValue()
+    store.turn_to(release)
+    keys = tuple(SavedKey(key, b"", 9, 2, 5, 0) for key in (KNOWN, "ids/mine"))
+    store.execute_some([encode(Restore("x", 0, revision=1000)), encode(Restore("x", 1, keys, is_last=True))])
+    return store
+
+
+def next_id(store, key):
+    branch = decode(store.execute(encode(Transaction((), (Put(key, b""), Get(key)), ()))), type=Branch)
+    return branch.results[1].items[0].version
+
+
+@pytest.mark.parametrize("key", [KNOWN, LATER])
+def test_ids_jump_once_whether_or_not_the_backup_has_their_generator(key):
+    store = restored()
+    assert [next_id(store, key) for _ in range(2)] == [1001, 1002]
+
+
+def test_other_keys_keep_counting_their_writes():
+    store = restored()
+    assert [next_id(store, key) for key in ("ids/mine", prefix_of("counter", "a"))] == [6, 1]
+
+
+def test_a_replica_that_starts_from_a_snapshot_issues_the_same_ids():
+    store = restored()
+    next_id(store, LATER)
+    copy = KeyValue()
+    copy.turn_to(RELEASE)
+    copy.restore(store.snapshot())
+    assert [next_id(each, key) for each in (store, copy) for key in (KNOWN, LATER)] == [1001, 1002] * 2
+    assert copy.digest() == store.digest()
+
+
+def test_a_restore_before_the_upgrade_never_changes_ids_because_an_older_replica_would_not():
+    store = restored(7)
+    assert next_id(store, KNOWN) == 6
+    store.turn_to(RELEASE)
+    assert next_id(store, KNOWN) == 7
