@@ -7,17 +7,19 @@ from unittest.mock import patch
 import pytest
 
 from redpaxos.actors.storage.sqlite import SqliteStorage
-from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, KeyRecord
+from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, KeyRecord, StreamRecord
 from redpaxos.admin.backup.saving import omission_warnings
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
+from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.replica.recovery import ReplicaCopy
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Voted
-from redpaxos.paxos.values import Command, OpenSession, Operations
+from redpaxos.paxos.values import Append, Command, OpenSession, Operations, Part, Upgrade
 from redpaxos.transport.open import open_transport
 from tests.cli.test_backup_directories import backup_of, data_in, learned, voted
 from tests.integration.cluster import eventually
@@ -61,6 +63,18 @@ def test_a_restarted_survivor_saves_the_keys_and_entries_that_it_voted_for(survi
     assert (backup.header.log_revision, backup.header.unconfirmed_slot_count) == (198, 199)
     assert data_in(backup) == data_in(backup_of(tmp_path / "n1"))
     assert "--data-dir" not in "".join(omission_warnings(backup.header, backup.summary))
+
+
+def test_votes_give_streams_their_versions_and_entries_their_times(survivors, tmp_path):
+    def append(stream, if_version):
+        return Append(f"{stream}-{if_version}", (b"1",), parts=(Part(stream, 1, if_version),))
+
+    actions = [Upgrade(STREAM_RELEASE), append("ann", 0), append("bob", 0), append("bob", 5), append("ann", 1)]
+    votes = [Voted(LOG, slot, FIRST, encode_batch(FIRST, (each,), 0, 100 + slot)) for slot, each in enumerate(actions)]
+    for backup in (survivors(n1={"acceptor": votes}), backup_of(tmp_path / "n1")):
+        entries = [(entry.stream, entry.version, entry.time) for entry in backup.records(EntryRecord)]
+        assert entries == [("ann", 1, 101), ("bob", 1, 102), ("ann", 2, 104)]
+        assert list(backup.records(StreamRecord)) == [StreamRecord("bob", 1, 2), StreamRecord("ann", 2, 3)]
 
 
 def test_two_survivors_of_five_contribute_their_highest_votes(survivors, tmp_path):
