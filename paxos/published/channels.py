@@ -263,7 +263,8 @@ def parse_request(payload: bytes, release: int = STREAM_RELEASE) -> Proposal | A
     reply = "" if text.reply is UNSET or text.reply is None else _check_reply(text.reply)
     # Most requests have none of the fields that the rest of this block checks.
     if _optional_fields(text) != _NO_OPTIONAL_FIELDS:
-        if not text.has("read") and (field := next(filter(text.has, _READ_FIELDS), None)):
+        field = next(filter(text.has, _READ_FIELDS), None)
+        if field and not text.has("read"):
             raise MalformedError("not a proposal", f'"{field}" goes only with "read"')
         if any(map(text.has, _APPEND_FIELDS)) or (text.has("stream") and not text.has("read")):
             return AppendProposal(_check_append(text, request_id), reply)
