@@ -1,0 +1,67 @@
+"""The recorder of eventsourcing_module.py for aggregates: each aggregate is a stream."""
+
+from base64 import b64decode, b64encode
+from contextlib import suppress
+from itertools import islice, pairwise, takewhile
+from uuid import UUID
+
+from eventsourcing.persistence import AggregateRecorder, IntegrityError, StoredEvent
+
+import redpaxos
+
+
+def to_value(event):
+    originator = {"id": str(event.originator_id), "is_uuid": isinstance(event.originator_id, UUID)}
+    state = b64encode(event.state).decode()
+    return {**originator, "number": event.originator_version, "topic": event.topic, "state": state}
+
+
+def to_fields(value):
+    originator_id = UUID(value["id"]) if value["is_uuid"] else value["id"]
+    return originator_id, value["number"], value["topic"], b64decode(value["state"])
+
+
+class StreamRecorder(AggregateRecorder):
+    """Keeps the events or the snapshots of each aggregate in the stream `APPLICATION/PURPOSE/ID`."""
+
+    def __init__(self, cluster, application, purpose="events"):
+        self.cluster = cluster
+        self.prefix = f"{application}/{purpose}/"
+
+    def insert_events(self, stored_events, **_):
+        self.record(stored_events, {})
+
+    def select_events(self, originator_id, *, gt=None, lte=None, desc=False, limit=None):
+        stream = self.cluster.stream(f"{self.prefix}{originator_id}")
+        entries = stream.read(backwards=True, limit=limit if desc and lte is None else None, needs_quorum=True)
+        newer = takewhile(lambda entry: gt is None or entry.value["number"] > gt, entries)
+        values = (entry.value for entry in newer if lte is None or entry.value["number"] <= lte)
+        return [StoredEvent(*to_fields(value)) for value in islice(values if desc else reversed([*values]), limit)]
+
+    def last_entry(self, stream):
+        return next(self.cluster.stream(stream).read(backwards=True, limit=1, needs_quorum=True), None)
+
+    def record(self, events, other_values):
+        """Append the events, and the values of other streams, atomically. Return the revisions of the events."""
+        streams = [f"{self.prefix}{event.originator_id}" for event in events]
+        values = {stream: [] for stream in streams} | other_values
+        for stream, event in zip(streams, events, strict=True):
+            values[stream].append(to_value(event))
+        while values:
+            if_versions = {stream: self.check_order(stream, own) for stream, own in values.items()}
+            with suppress(redpaxos.ConflictError):  # Another writer came first, so check again.
+                entries = self.cluster.append_to_streams(values, if_versions=if_versions)
+                return [entries[stream].pop(0).revision for stream in streams]
+        return []
+
+    def check_order(self, stream, values):
+        """Return the stream's last version if these values may follow it.
+
+        The library's numbers must increase. They cannot be the stream's versions, because they may start at 0 and,
+        for snapshots and positions, have gaps.
+        """
+        last = self.last_entry(stream)
+        numbers = [value["number"] for value in ([last.value, *values] if last else values)]
+        if any(first >= second for first, second in pairwise(numbers)):
+            raise IntegrityError(f"the numbers in stream {stream} would not increase: {numbers}")
+        return last.version if last else 0
