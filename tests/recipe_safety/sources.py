@@ -30,12 +30,12 @@ def example_of(documented):
 class _Pauses(ast.NodeTransformer):
     def visit(self, node):
         self.generic_visit(node)
-        is_step = isinstance(node, ast.stmt) and "cluster." in ast.unparse(node).partition("\n")[0]
+        is_step = isinstance(node, ast.stmt) and re.search(r"(cluster|stream)\.", ast.unparse(node).partition("\n")[0])
         return [ast.parse("pause()").body[0], node] if is_step else node
 
 
 def with_pauses(source):
-    """Return the source with a pause before each statement that uses the cluster."""
+    """Return the source with a pause before each statement that uses the cluster or a stream."""
     return ast.unparse(_Pauses().visit(ast.parse(source)))
 
 

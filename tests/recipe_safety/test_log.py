@@ -1,4 +1,4 @@
-"""The manual's account and single writer stay correct through a paused writer and a killed leader."""
+"""The manual's account, consumer and single writer stay correct through a paused writer and a killed leader."""
 
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -20,8 +20,9 @@ pytestmark = pytest.mark.slow
 
 
 def recipe(name, pause=lambda: None, without=""):
-    """Return a class of the manual, which pauses before each request. `without` is text to remove from it."""
-    source = block_with("log.md", f"class {name}:").partition("with redpaxos.connect")[0]
+    """Return a class or function of the manual, which pauses before each request. `without` is text to remove."""
+    heading = f"class {name}:" if name[0].isupper() else f"def {name}("
+    source = block_with("log.md", heading).partition("with redpaxos.connect")[0]
     assert without in source
     names = {"pause": pause}
     exec(with_pauses(source.replace(without, "")), names)
@@ -77,10 +78,32 @@ def test_a_paused_writer_appends_nothing_after_its_successor():
 
 
 def test_the_schedules_break_both_recipes_without_their_condition():
-    condition = ", if_last_revision=self.revision"
+    condition = ", if_version=self.version"
     withdrawals = every_schedule(lambda copy: withdraw(copy, condition), prepare=deposit)
     assert any(lowest_balance(cluster) < 0 for cluster, _ in withdrawals)
     assert any(late_values(cluster) for cluster, _ in every_schedule(lambda copy: write(copy, condition)))
+
+
+def deposit_twice(cluster):
+    for name in ("ann", "bob"):
+        assert recipe("Account")(cluster, name).change(100, name)
+
+
+def consume(copy, without=""):
+    with suppress(redpaxos.ConflictError):
+        recipe("write_receipts", copy.pause, without)(copy.cluster)
+
+
+def receipts(cluster):
+    return [entry.value for entry in cluster.stream("receipts").read()]
+
+
+def test_two_consumers_write_each_receipt_once_wherever_they_pause():
+    for cluster, _ in every_schedule(consume, prepare=deposit_twice):
+        assert receipts(cluster) == ["account/ann: 100", "account/bob: 100"]
+    condition = ", if_versions={position.name: version}"
+    unconditional = every_schedule(lambda copy: consume(copy, condition), prepare=deposit_twice)
+    assert any(len(receipts(cluster)) > 2 for cluster, _ in unconditional)
 
 
 class Processes:
@@ -152,7 +175,7 @@ def test_a_writer_outlasts_a_killed_leader_and_its_predecessor_stays_fenced(node
         new.append(["new", number], ["new", number + 1])
     with pytest.raises(redpaxos.ConflictError) as conflict:
         old.append(["old", 1])
-    assert conflict.value.last_revision == new.revision
+    assert conflict.value.last_version == new.version
     log = list(nodes.cluster.log())
     assert [entry.value for entry in log[3:]] == [["new", number] for number in range(20)]
     assert log[3].ballot[1] != log[-1].ballot[1]
