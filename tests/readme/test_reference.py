@@ -25,7 +25,10 @@ OPTIONS = {
     for header in ("| option", "| node option", "| gateway option")
     for option, variable, default, _ in table(CONFIGURATION, header)
 }
-_KINDS = r'(?:MalformedError\(|EnvelopeRejectedError\(|refused\[|_rejections\.refuse\()\s*"([a-z_ ]+)"'
+_KINDS = (
+    r"(?:MalformedError\(|EnvelopeRejectedError\(|refused\[|_rejections\.refuse\(|check_stream\([^)\"]*)"
+    r'\s*"([a-z_ ]+)"'
+)
 _UNITS = {"": 1, "KiB": 1024, "MiB": 1024 * 1024}
 
 

@@ -101,7 +101,7 @@ def receipts(cluster):
 def test_two_consumers_write_each_receipt_once_wherever_they_pause():
     for cluster, _ in every_schedule(consume, prepare=deposit_twice):
         assert receipts(cluster) == ["account/ann: 100", "account/bob: 100"]
-    condition = ", if_versions={position.name: version}"
+    condition = "if_versions={position.name: version},"
     unconditional = every_schedule(lambda copy: consume(copy, condition), prepare=deposit_twice)
     assert any(len(receipts(cluster)) > 2 for cluster, _ in unconditional)
 
