@@ -10,13 +10,38 @@ from collections import Counter
 
 import msgspec
 
+from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.wire import NO_PREDECESSOR, Outcome, OutcomeKind, SubmitAppend
 from redpaxos.paxos.values import Append, Entry, LogCommand
-from redpaxos.simulation.checkers.facts import Fail, Group, Refusal, as_append
+from redpaxos.simulation.checkers.facts import Fail, Group, Refusal, as_append, streams_of
 from redpaxos.simulation.world.trace import render
 
 _REPLY_FIELD = re.compile(rb'"reply": "([^"]+)"')
 _TRIMMED_REPEAT = re.compile(r"already chosen at revision (\d+)")
+
+
+class ChosenText(msgspec.Struct):
+    """An entry published on a JSON channel."""
+
+    group: str
+    slot: int
+    revision: int
+    id: str | None
+    value: msgspec.Raw
+    ballot: Ballot
+    count: int = 0
+    time: int = 0
+    stream: str = ""
+    version: int = 0
+    last_versions: dict[str, int] | None = None
+    differs: bool = False
+    repeated: bool = False
+
+    @property
+    def entry(self) -> Entry:
+        """Return the entry that the text shows."""
+        content = self.id or "", bytes(self.value), self.count
+        return Entry(self.revision, self.slot, self.ballot, *content, self.time, self.stream, self.version)
 
 
 class RejectedText(msgspec.Struct):
@@ -27,6 +52,8 @@ class RejectedText(msgspec.Struct):
     last_revision: int | None = None
     after: str = ""
     revision: int | None = None
+    stream: str = ""
+    last_version: int | None = None
 
 
 class AppendChecker:
@@ -96,6 +123,8 @@ class AppendChecker:
         is_refusal = outcome.kind is OutcomeKind.CONFLICT or outcome.reason == NO_PREDECESSOR
         if append is None:
             return "it has no condition that could fail" if is_refusal else ""
+        if outcome.kind is OutcomeKind.CONFLICT and outcome.stream:
+            return self._wrong_refusal(append, Refusal("conflict", 0, outcome.stream, outcome.last_version))
         if outcome.kind is OutcomeKind.CONFLICT:
             return self._wrong_refusal(append, Refusal("conflict", outcome.last_revision))
         if is_refusal:
@@ -118,22 +147,29 @@ class AppendChecker:
 
     # ---- responses on the JSON channels ------------------------------------------------------------------------------
 
-    def check_committed(self, who: str, reply: str, entry: Entry, *, is_repeated: bool) -> None:
+    def check_committed(self, who: str, reply: str, text: ChosenText) -> None:
         """Check that this log entry is a valid response to the request with this reply name."""
         append = self._by_reply.get(reply)
         if append is None:
             return
-        if problem := self._wrong_entry(append, entry, is_repeated=is_repeated):
-            self._fail("outcomes", f"{who} answers {render(append)} with {render(entry)}: {problem}")
+        if problem := self._wrong_entry(append, text):
+            self._fail("outcomes", f"{who} answers {render(append)} with {render(text.entry)}: {problem}")
 
-    def _wrong_entry(self, append: Append, entry: Entry, *, is_repeated: bool) -> str:
-        executed = self._log.appended.get(entry.revision)
-        if executed is None or entry.id != append.id:
+    def _wrong_entry(self, append: Append, text: ChosenText) -> str:
+        executed = self._log.appended.get(text.revision)
+        if executed is None or (text.id or "") != append.id:
             return "that is not the first entry of its id"
-        if is_repeated:
+        entries = self._log.entries[text.revision - 1 :][: len(executed.values)]
+        last_versions = {entry.stream: entry.version for entry in entries} if text.count and text.stream else None
+        if text.last_versions != last_versions:
+            return f"its last versions are {last_versions}, not {text.last_versions}"
+        is_same = executed.values == append.values and streams_of(executed) == streams_of(append)
+        if text.differs != (text.repeated and not is_same):
+            return f'"differs" is {text.differs}, and the entry comes from {render(executed)}'
+        if text.repeated:
             return "" if append.id else "a request without an id repeats nothing"
-        # With the same id and values it is the same proposal, which may have been executed under other conditions.
-        is_own = executed.values == append.values if append.id else executed == append
+        # With the same id, values and streams it is the same proposal, which may have had other conditions.
+        is_own = is_same if append.id else executed == append
         return "" if is_own else f"it is not marked as repeated, but comes from {render(executed)}"
 
     def check_rejected(self, who: str, reply: str, text: RejectedText) -> None:
@@ -144,7 +180,7 @@ class AppendChecker:
             return None
         if reply in self._by_reply:
             requests = [self._by_reply[reply]]
-        elif text.last_revision is not None or text.after:
+        elif text.last_revision is not None or text.after or text.stream:
             requests = self._by_id.get(text.id, [])
         else:
             return None
@@ -158,9 +194,10 @@ class AppendChecker:
         is_final = not text.reason.startswith("unknown:")
         if text.id != append.id:
             return "it has another id"
-        has_last_revision = text.last_revision is not None
-        if text.reason.startswith("conflict:") != has_last_revision:
-            return "a conflict has both its reason and the last revision"
+        if text.reason.startswith("conflict:") != (text.last_revision is not None or text.last_version is not None):
+            return "a conflict has both its reason and the last revision or version"
+        if text.last_version is not None:
+            return self._wrong_refusal(append, Refusal("conflict", 0, text.stream, text.last_version))
         if text.last_revision is not None:
             return self._wrong_refusal(append, Refusal("conflict", text.last_revision))
         if text.after:

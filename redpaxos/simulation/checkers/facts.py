@@ -18,7 +18,7 @@ from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.tombstones import is_compacted
-from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand, Trim
+from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand, Part, Trim
 from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, ReferenceReplica
 from redpaxos.simulation.world.trace import render
 from redpaxos.tracing.ladder import describe_value
@@ -52,15 +52,23 @@ class Execution(Struct, frozen=True):
 
 
 class Refusal(Struct, frozen=True):
-    """Why an append was rejected: its predecessor is missing or expired, or the last revision does not match."""
+    """Why an append was rejected: its predecessor is missing or expired, or a revision or version does not match."""
 
     cause: Literal["missing", "expired", "conflict"]
     last_revision: int = 0
+    # For a failed `if_version`, in place of `last_revision`: the first such stream, and its last version.
+    stream: str = ""
+    last_version: int = 0
 
 
 def as_append(command: LogCommand) -> Append:
     """Return the Append that is equivalent to this command."""
     return Append(command.id, (command.value,)) if isinstance(command, Command) else command
+
+
+def streams_of(append: Append) -> list[str]:
+    """Return the stream of each value of an append, or an empty string for a value without one."""
+    return [part.stream for part in append.parts for _ in range(part.count)] or [""] * len(append.values)
 
 
 class Group:
@@ -73,12 +81,14 @@ class Group:
         self.slots: dict[int, Slot] = {}
         self.executions: list[Execution] = []
         self.entries: list[Entry] = []
+        # All entries that each stream has ever had. An entry's version is its position in this list, counted from 1.
+        self.streams: dict[str, list[Entry]] = {}
         # The revision of each command's id.
         self.revisions: dict[str, int] = {}
         # The command that added each entry, or list of entries, by its first revision.
         self.appended: dict[int, Append] = {}
         # All rejections so far, by id and conditions. A rejection does not depend on the values.
-        self.refusals: dict[tuple[str, int | None, str], list[Refusal]] = {}
+        self.refusals: dict[tuple[str, int | None, str, tuple[Part, ...]], list[Refusal]] = {}
         # Entries below this revision are trimmed.
         self.first_revision = 1
         # The ids of entries below this revision may be used again.
@@ -134,7 +144,7 @@ class Group:
     def _is_trimmed_form(self, number: int, found: Batch) -> bool:
         """Return whether a batch is the trimmed form of a slot's chosen batch. That form has one extra action."""
         chosen = decode_batch(self.slots[number].value)
-        if (found.ballot, found.timestamp) != (chosen.ballot, chosen.timestamp):
+        if (found.ballot, found.timestamp, found.time) != (chosen.ballot, chosen.timestamp, chosen.time):
             return False
         if len(found.actions) != len(chosen.actions) + 1:
             return False
@@ -145,7 +155,7 @@ class Group:
 
     def refusals_of(self, append: Append) -> list[Refusal]:
         """Return the rejections of all appends with the same id and conditions as this one."""
-        return self.refusals.setdefault((append.id, append.if_last_revision, append.after), [])
+        return self.refusals.setdefault((append.id, append.if_last_revision, append.after, append.parts), [])
 
     def is_execution(self, number: int, found: Execution) -> bool:
         """Return whether executing the slot produced these revisions and ids, ignoring expired ids."""
@@ -185,11 +195,7 @@ class Group:
                 self.revisions[command.id] = revision
                 new_ids.append((command.id, revision))
             self.appended[revision] = command
-            first, *others = command.values
-            count = len(command.values) if command.is_batch else 0
-            self.entries.append(Entry(revision, number, batch.ballot, command.id, first, count))
-            for value in others:
-                self.entries.append(Entry(len(self.entries) + 1, number, batch.ballot, "", value))
+            self._add_entries(command, number, batch)
         for trim in (action for action in batch.actions if isinstance(action, Trim)):
             self.first_revision = max(self.first_revision, trim.first_revision)
             self.first_id_revision = max(self.first_id_revision, trim.first_id_revision)
@@ -197,6 +203,24 @@ class Group:
         written = () if is_decree(self.name) else tuple(new_ids)
         self.executions.append(Execution(first_revision, len(self.entries) + 1 - first_revision, written))
         return self.reference.execute(number, batch)
+
+    def _add_entries(self, append: Append, number: int, batch: Batch) -> None:
+        """Add an entry for each value of an accepted append, to the log and to its stream."""
+        time = batch.time if append.time is None else append.time
+        if self.entries and time < self.entries[-1].time:
+            time = self.entries[-1].time
+        for index, (value, stream) in enumerate(zip(append.values, streams_of(append), strict=True)):
+            version = self.last_version(stream) + 1 if stream else 0
+            entry = Entry(len(self.entries) + 1, number, batch.ballot, "", value, 0, time, stream, version)
+            if index == 0:
+                entry = replace(entry, id=append.id, count=len(append.values) if append.is_batch else 0)
+            self.entries.append(entry)
+            if stream:
+                self.streams.setdefault(stream, []).append(entry)
+
+    def last_version(self, stream: str) -> int:
+        """Return the version of the stream's last entry, or 0 if it has never had one."""
+        return len(self.streams.get(stream, ()))
 
     def _refusal(self, append: Append) -> Refusal | None:
         """Return why the log rejects this append now, or None if its conditions hold."""
@@ -206,6 +230,9 @@ class Group:
             return Refusal("expired")
         if append.if_last_revision not in (None, len(self.entries)):
             return Refusal("conflict", len(self.entries))
+        for part in append.parts:
+            if part.if_version not in (None, self.last_version(part.stream)):
+                return Refusal("conflict", stream=part.stream, last_version=self.last_version(part.stream))
         return None
 
 

@@ -38,8 +38,7 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.published.channels import CHOSEN, REJECTED, reply_channel
 from redpaxos.paxos.storage.truncated_slots import assign_slots
-from redpaxos.paxos.values import Entry
-from redpaxos.simulation.checkers.appends import RejectedText
+from redpaxos.simulation.checkers.appends import ChosenText, RejectedText
 from redpaxos.simulation.checkers.facts import shown
 from redpaxos.simulation.checkers.invariants import ONE_HISTORY, Invariants
 from redpaxos.simulation.scenarios.plan import CLONE
@@ -48,18 +47,7 @@ from redpaxos.simulation.world.network import Endpoint
 from redpaxos.simulation.world.trace import render
 
 
-class _ChosenText(msgspec.Struct):
-    group: str
-    slot: int
-    revision: int
-    id: str | None
-    value: msgspec.Raw
-    ballot: Ballot
-    count: int = 0
-    repeated: bool = False
-
-
-_chosen_decoder = msgspec.json.Decoder(_ChosenText)
+_chosen_decoder = msgspec.json.Decoder(ChosenText)
 _rejected_decoder = msgspec.json.Decoder(RejectedText)
 # A learner queries at most eight nodes in turn, and then the acceptors.
 _MOST_ASKS = 20
@@ -175,9 +163,8 @@ class MessageChecker:
     def _check_chosen_text(self, who: str, reply: str, payload: bytes) -> None:
         """Check that a published entry is in its log or decree, and matches the request with this reply name."""
         text = _chosen_decoder.decode(payload)
-        entry = Entry(text.revision, text.slot, text.ballot, text.id or "", bytes(text.value), text.count)
-        self._invariants.requests.check_entry(f"{who} on the JSON channel", text.group, entry, answers_id=True)
-        self._invariants.requests.appends.check_committed(who, reply, entry, is_repeated=text.repeated)
+        self._invariants.requests.check_entry(f"{who} on the JSON channel", text.group, text.entry, answers_id=True)
+        self._invariants.requests.appends.check_committed(who, reply, text)
 
     def _check_message(self, envelope: Envelope, group: str, message: WireMessage) -> None:
         """Check one message from a node against the facts. Message types that assert no facts are ignored."""
