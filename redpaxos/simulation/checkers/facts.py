@@ -139,7 +139,9 @@ class Group:
                     return False
             revision += len(command.values)
         same = Execution(execution.first_revision, revision - execution.first_revision, tuple(with_ids))
-        return same == execution and revision <= self.first_revision
+        # A stub has no ids at all, so they must have expired.
+        is_same = same == execution or (not with_ids and self.is_execution(number, same))
+        return is_same and revision <= self.first_revision and found.time == decode_batch(self.slots[number].value).time
 
     def _is_trimmed_form(self, number: int, found: Batch) -> bool:
         """Return whether a batch is the trimmed form of a slot's chosen batch. That form has one extra action."""

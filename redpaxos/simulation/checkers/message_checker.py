@@ -46,7 +46,6 @@ from redpaxos.simulation.world.cluster import CachingCodec
 from redpaxos.simulation.world.network import Endpoint
 from redpaxos.simulation.world.trace import render
 
-
 _chosen_decoder = msgspec.json.Decoder(ChosenText)
 _rejected_decoder = msgspec.json.Decoder(RejectedText)
 # A learner queries at most eight nodes in turn, and then the acceptors.
