@@ -68,6 +68,9 @@ TOMBSTONE_RELEASE = 7
 STREAM_RELEASE = 8
 """Entries have times, and may belong to streams. A store keeps the notes of its slots (notes.py)."""
 
+ID_JUMP_RELEASE = 8
+"""A restore makes the numbers of ids() jump, as it does for fencing tokens."""
+
 # ---- needed only for rolling upgrades --------------------------------------------------------------------------------
 
 BACKUP_RELEASE = 2

@@ -72,7 +72,7 @@ from redpaxos.paxos.machines.kv.snapshot import FrozenKeys, StoreState, from_par
 from redpaxos.paxos.machines.kv.traits import features_after, traits_of
 from redpaxos.paxos.machines.kv.usage import usage_page
 from redpaxos.paxos.machines.port import LARGE_BYTES, Waiter
-from redpaxos.paxos.releases import CHECKSUM_RELEASE, FIRST_RELEASE, STREAM_RELEASE
+from redpaxos.paxos.releases import CHECKSUM_RELEASE, FIRST_RELEASE, ID_JUMP_RELEASE
 
 _HISTORY_COUNT = 100_000
 _HISTORY_BYTES = 64 * 1024 * 1024
@@ -139,7 +139,7 @@ class KeyValue:
     def turn_to(self, release: int) -> None:
         """Enable the commands of this release."""
         self._missing_features = features_after(release)
-        self._advances_ids = release >= STREAM_RELEASE
+        self._advances_ids = release >= ID_JUMP_RELEASE
         if release >= CHECKSUM_RELEASE and not self._shares_checksums:
             self._shares_checksums = True
             # Until now, each replica summed from its own last snapshot. Restart all sums from the current keys.

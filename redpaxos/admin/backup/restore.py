@@ -39,7 +39,14 @@ from redpaxos.paxos.groups import decree_group
 from redpaxos.paxos.machines.kv.messages import Restoration, Restore, SavedKey, SetQuota
 from redpaxos.paxos.machines.loading import LOADER, LoadPiece
 from redpaxos.paxos.messages.backups import LoadLog
-from redpaxos.paxos.releases import APPEND_RELEASE, LOADING_RELEASE, QUOTA_RELEASE, STREAM_RELEASE, TTL_RELEASE
+from redpaxos.paxos.releases import (
+    APPEND_RELEASE,
+    ID_JUMP_RELEASE,
+    LOADING_RELEASE,
+    QUOTA_RELEASE,
+    STREAM_RELEASE,
+    TTL_RELEASE,
+)
 from redpaxos.paxos.values import Command, LogCommand
 from redpaxos.rpc.leaders import leads
 
@@ -85,11 +92,11 @@ def restore_backup(
 def restore_warnings(client: Client, header: Header) -> Iterator[str]:
     """Yield a warning for everything that a finished restore could not do because of the cluster version."""
     release = client.kv.release
-    if release >= STREAM_RELEASE:
-        return
-    yield f"ids() may repeat the numbers that it issued after the backup, because the cluster version is 0.{release}"
-    if header.last_time:
-        yield f"the entries were restored without their times, because the cluster version is 0.{release}"
+    reason = f"because the cluster version is 0.{release}"
+    if release < ID_JUMP_RELEASE:
+        yield f"ids() may repeat the numbers that it issued after the backup, {reason}"
+    if release < STREAM_RELEASE and header.last_time:
+        yield f"the entries were restored without their times, {reason}"
 
 
 def former_nodes(former: Client, header: Header, *, timeout: float = 1.0) -> list[str]:
