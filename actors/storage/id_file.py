@@ -100,7 +100,8 @@ class IdFile:
             self.size = _buckets_start(bits) + self.count * ITEM.size + self.bucket_count * _CHECKSUM_BYTES
             if os.fstat(file.fileno()).st_size != self.size:
                 raise self._damaged()
-            self._content = mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
+            # Some FUSE file systems refuse a shared mapping. A private one that is read-only reserves no memory.
+            self._content = mmap.mmap(file.fileno(), 0, flags=mmap.MAP_PRIVATE, prot=mmap.PROT_READ)
         # The offsets use native byte order. On a machine with another byte order, the first bucket appears damaged.
         self._offsets = memoryview(self._content)[_offsets_start(bits) : _buckets_start(bits)].cast("q")
 

@@ -104,12 +104,12 @@ class Totals:
         """Subtract the log's slots below `end_slot` from the sum, just before the log is truncated there."""
         rows = (
             f"SELECT coalesce(sum({term('learned')}), 0) FROM learned"
-            f" WHERE group_name = '{LOG}' AND slot >= {TRUNCATED} AND slot < ?1"
+            f" WHERE group_name = '{LOG}' AND slot >= {TRUNCATED} AND slot < :end_slot"
         )
         self._connection.execute(
             f"UPDATE totals SET total = total - ({rows}), passed = passed - ({rows} AND {_is_passed('learned')})"
             " WHERE name = 'learned'",
-            (end_slot,),
+            {"end_slot": end_slot},
         )
 
     def note_passed(self, table: str, key: Row, added: int) -> None:

@@ -1,12 +1,15 @@
 """The id index files behave like a dictionary under any fault, and are deleted when their ids expire."""
 
 import errno
+import mmap
 import os
+import re
 import shutil
 import sqlite3
 import stat
 import threading
 from contextlib import closing, suppress
+from pathlib import Path
 from random import Random
 from unittest.mock import patch
 
@@ -449,3 +452,23 @@ def test_random_reuse_expiry_and_restarts_give_the_same_results_as_a_dictionary(
         found = {name: log.revision_of(LOG, name) or 0 for name in pool}
         live = {name: used for name, used in model.items() if used >= horizon}
         assert {name: used for name, used in found.items() if used >= horizon} == live
+
+
+def test_the_files_need_no_shared_mapping(log, path, open_store, monkeypatch):
+    mapping = mmap.mmap
+
+    def private_only(descriptor, length, flags=mmap.MAP_SHARED, **options):
+        if flags & mmap.MAP_SHARED:
+            raise OSError(errno.ENODEV, os.strerror(errno.ENODEV))
+        return mapping(descriptor, length, flags, **options)
+
+    monkeypatch.setattr(mmap, "mmap", private_only)
+    fill(log, range(9))
+    assert id_files(path)
+    log.close()
+    assert_has(open_store(path), range(9))
+
+
+def test_no_statement_has_numbered_placeholders_of_which_python_3_12_3_warns():
+    sources = Path(id_file.__file__).parent.glob("*.py")
+    assert [source.name for source in sources if re.search(r"\?\d", source.read_text())] == []
