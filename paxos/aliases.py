@@ -8,8 +8,7 @@ from typing import Any
 
 from redpaxos.paxos.errors import ConfigurationError
 
-ALIASES = {
-    # Settings.
+SETTING_ALIASES = {
     "kept_entry_count": "retention_entries",
     "kept_entry_bytes": "retention_bytes",
     "kept_entry_days": "retention_days",
@@ -18,6 +17,11 @@ ALIASES = {
     "tell_seconds": "commit_linger_seconds",
     "ask_seconds": "fetch_backoff_seconds",
     "highest_release": "max_cluster_version",
+}
+ORIGINALS = "original_values"
+"""The field of Settings that repeats the values of these settings, in this order."""
+
+ALIASES = SETTING_ALIASES | {
     # Options.
     "login_file": "credentials_file",
     "login_command": "credentials_command",
@@ -30,12 +34,13 @@ ALIASES = {
 
 def resolve_aliases(given: Mapping[str, Any]) -> dict[str, Any]:
     """Return the values under their current names. Raises ConfigurationError if a name and its alias disagree."""
-    from msgspec import UNSET  # `redpaxos --help` imports this module, and must start quickly.
-
-    if any(given.get(alias) is UNSET for alias in ALIASES):
+    if ORIGINALS in given:
         # This is asdict() of a Settings object. An alias that the program has set since overrides the copied value.
-        current = {key: value for key, value in given.items() if key not in ALIASES}
-        return current | {ALIASES[key]: value for key, value in given.items() if key in ALIASES and value is not UNSET}
+        originals = dict(zip(SETTING_ALIASES, given[ORIGINALS], strict=False))
+        changed = {ALIASES[key]: given[key] for key in originals if given.get(key, originals[key]) != originals[key]}
+        copied = {ALIASES[key]: value for key, value in given.items() if key in ALIASES}
+        current = {key: value for key, value in given.items() if key not in (*ALIASES, ORIGINALS)}
+        return copied | current | changed
     for alias, name in ALIASES.items():
         if alias in given and name in given and given[alias] != given[name]:
             raise alias_conflict(alias, name)

@@ -1,10 +1,12 @@
 """The former names of settings keep working on Settings objects and in their encoded form."""
 
+import json
+import pickle
 from copy import deepcopy
 
 import msgspec
 import pytest
-from msgspec.structs import asdict, replace
+from msgspec.structs import asdict, astuple, fields, replace
 
 from redpaxos.paxos.aliases import ALIASES, resolve_aliases, with_aliases
 from redpaxos.paxos.errors import ConfigurationError
@@ -27,7 +29,7 @@ each_setting = pytest.mark.parametrize(("alias", "name"), SETTINGS.items())
 
 def test_no_alias_is_ever_removed():
     assert SETTINGS | OPTIONS | {"well": "healthy"} == ALIASES
-    assert set(Settings.__struct_fields__) == {*SETTING_NAMES, *SETTINGS}
+    assert set(Settings.__struct_fields__) == {*SETTING_NAMES, *SETTINGS, "original_values"}
 
 
 @each_setting
@@ -51,7 +53,7 @@ def test_replace_takes_either_name(alias, name):
 @each_setting
 def test_settings_are_encoded_as_earlier_releases_read_them(alias, name):
     encoded = msgspec.to_builtins(Settings(**{name: 5}))
-    assert (encoded[alias], name in encoded) == (5, False)
+    assert encoded[alias] == encoded[name] == 5
     for given in (encoded, {alias: 5}, {name: 5}):
         assert msgspec.json.decode(msgspec.json.encode(given), type=Settings) == Settings(**{name: 5})
 
@@ -69,6 +71,25 @@ def test_a_dictionary_of_all_fields_can_be_changed_under_either_name(alias, name
     assert resolve_aliases(asdict(settings)) == settings.as_dict()
     for key in (alias, name):
         assert resolve_aliases(asdict(settings) | {key: 5}) == settings.as_dict() | {name: 5}
+
+
+@each_setting
+def test_all_fields_are_json_and_an_alias_has_the_value_of_its_setting(alias, name):
+    settings = Settings(**{name: 4})
+    found = json.loads(json.dumps(asdict(settings)))
+    assert found[alias] == found[name] == 4
+    assert Settings(*json.loads(json.dumps(astuple(settings)))) == msgspec.convert(found, Settings) == settings
+    assert pickle.loads(pickle.dumps(settings)) == settings  # noqa: S301
+    for key in (alias, name):
+        for value in (5, getattr(Settings(), name)):
+            assert Settings(**found | {key: value}) == Settings(**{name: value})
+    defaults = {field.name: field.default for field in fields(Settings)}
+    assert defaults[alias] == defaults[name]
+
+
+def test_settings_that_release_7_has_pickled_keep_their_values():
+    settings = Settings(retention_entries=4)
+    assert Settings(*settings.as_dict().values(), *[msgspec.UNSET] * len(SETTINGS)) == settings
 
 
 def test_input_loses_its_aliases_and_output_gains_them():
