@@ -140,7 +140,8 @@ class LockTimeoutError(NotDoneError, TimeoutError):
 class OtherClusterError(NotDoneError):
     """A different cluster with the same name is the only one that answers, for example after disks were wiped.
 
-    The client works again when its own cluster is back.
+    The client works again when its own cluster is back. A read also raises this error if its `cluster_id` is not that
+    of the client's cluster.
 
     Revisions, tokens and ids of one cluster mean nothing in another. To use the other cluster, connect again.
     """

@@ -429,6 +429,7 @@ class Client(Described):
         since: datetime | timedelta | None = None,
         limit: int | None = None,
         follow: bool = False,
+        cluster_id: str | None = None,
         node: str = "",
         needs_quorum: bool = False,
         timeout: float | timedelta = CLIENT_TIMEOUT,
@@ -447,6 +448,9 @@ class Client(Described):
         - With `since`, an aware datetime or a timedelta before now, it skips the entries with an earlier time or none.
           A trimmed start is then no error if the oldest remaining entry is skipped too.
         - With `limit`, it ends after that many entries.
+        - A stored revision means nothing in a cluster that was restored or reset. So store this client's `cluster_id`
+          with it, and pass that as `cluster_id`: any other cluster then raises OtherClusterError before the first
+          entry. An empty id is not checked. A start beyond the confirmed end of the log is logged as a warning.
 
         Raises TrimmedError if the log begins after `from_revision`, and RejectedError if that revision is below 1.
         Raises NotDoneError after `timeout` seconds if no node answers, or if the answering node still lacks a revision
@@ -454,6 +458,7 @@ class Client(Described):
         """
         # A subclass that was written for an earlier release may have an entries() without these arguments.
         newer = {"needs_quorum": needs_quorum or None, "prefix": prefix or None, "since": since, "limit": limit}
+        newer["cluster_id"] = cluster_id
         given: dict[str, Any] = {name: value for name, value in newer.items() if value is not None}
         for entry in self.entries(from_revision, follow=follow, node=node, timeout=timeout, **given):
             yield to_decision(entry, mine=False)
@@ -467,6 +472,7 @@ class Client(Described):
         since: datetime | timedelta | None = None,
         limit: int | None = None,
         follow: bool = False,
+        cluster_id: str | None = None,
         node: str = "",
         needs_quorum: bool = False,
         timeout: float | timedelta = CLIENT_TIMEOUT,
@@ -476,6 +482,7 @@ class Client(Described):
         seconds = self._thread.seconds(timeout)
         limit = checked_number("limit", limit)
         log_reader = self._log_reader
+        log_reader.require_cluster(cluster_id, node, seconds)
         if not prefix and since is None:
             entries = log_reader.entries(
                 from_revision, follow=follow, node=node, needs_quorum=needs_quorum, timeout=seconds

@@ -82,6 +82,7 @@ class Stream(Described):
         backwards: bool = False,
         limit: int | None = None,
         follow: bool = False,
+        cluster_id: str | None = None,
         node: str = "",
         needs_quorum: bool = False,
         timeout: float | timedelta = CLIENT_TIMEOUT,
@@ -90,8 +91,9 @@ class Stream(Described):
 
         - By default it starts at version 1. With `backwards` it yields newer entries first, and by default starts at
           the last version.
-        - It reflects every append that was committed before the reading began. `follow`, `node`, `needs_quorum` and
-          `timeout` are as in Client.log(). A backwards read cannot follow.
+        - It reflects every append that was committed before the reading began. `follow`, `cluster_id`, `node`,
+          `needs_quorum` and `timeout` are as in Client.log(), and so is the warning about a start beyond the end. A
+          backwards read cannot follow.
 
         Raises TrimmedError if the read needs a trimmed version. It does so before the first entry, unless the log is
         trimmed during the read. To read what is left, start at the error's `first_version`.
@@ -101,6 +103,7 @@ class Stream(Described):
             backwards=backwards,
             limit=limit,
             follow=follow,
+            cluster_id=cluster_id,
             node=node,
             needs_quorum=needs_quorum,
             timeout=timeout,
@@ -116,6 +119,7 @@ class Stream(Described):
         backwards: bool = False,
         limit: int | None = None,
         follow: bool = False,
+        cluster_id: str | None = None,
         node: str = "",
         needs_quorum: bool = False,
         timeout: float | timedelta = CLIENT_TIMEOUT,
@@ -125,6 +129,7 @@ class Stream(Described):
             raise RejectedError("follow waits for newer entries, so it cannot be combined with backwards")
         version = checked_number("from_version", from_version, lowest=1)
         limit = checked_number("limit", limit)
+        self._log_reader.require_cluster(cluster_id, node, self._thread.seconds(timeout))
         reader = self._reader(node, timeout, needs_quorum=needs_quorum)
         yield from reader.stream(self._name, version, backwards=bool(backwards), limit=limit, follow=follow)
 

@@ -17,13 +17,15 @@ from functools import partial
 
 from msgspec import Struct
 
-from redpaxos.errors import NotDoneError, RejectedError, TrimmedError
+from redpaxos.errors import AddressError, NotDoneError, OtherClusterError, RejectedError, TrimmedError
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.batch import decode_batch
+from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.log import ChosenSlot, LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.notes import decode_notes
+from redpaxos.paxos.storage.cluster_id import checked_cluster_id
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.paxos.values import (
     CloseSession,
@@ -158,6 +160,15 @@ def warn_no_quorum() -> None:
     log.warning("%s, so later values may be missing: redpaxos status shows which nodes are down", _NO_QUORUM)
 
 
+def warn_beyond_end(start: int, last: int, stream: str = "") -> None:
+    """Warn if a read skips positions after `last`, the confirmed last revision of the log or version of a stream."""
+    if start <= last + 1:
+        return
+    subject, unit = (f"stream {stream!r}", "version") if stream else ("the log", "revision")
+    problem = f"{subject} ends at {unit} {last}, so {unit} {start} does not exist yet"
+    log.warning("%s; a position from before a restore or reset of the cluster skips new entries", problem)
+
+
 class LogReader:
     """Reads the log. Several callers may share one reader.
 
@@ -169,6 +180,26 @@ class LogReader:
         self._reads = thread.engine.reads
         self.trimmed_end = 1  # This client has trimmed the log up to here. Some nodes may lag behind.
         self._unconfirmed_at = -math.inf  # When a read last failed to reach a quorum; reset by a success.
+
+    def require_cluster(self, cluster_id: str | None, node: str, timeout: float) -> None:
+        """Raise OtherClusterError unless the client reads from the cluster with this id, if one is given.
+
+        A client stays with one cluster, so one check covers a whole read.
+        """
+        try:
+            wanted = checked_cluster_id("" if cluster_id is None else cluster_id)
+        except ConfigurationError as error:
+            raise AddressError(str(error)) from error
+        if not wanted:
+            return
+        connection = self._thread.engine.connection
+        if not connection.cluster_id:
+            self.probe(node, timeout)
+        if connection.cluster_id != wanted:
+            found = f"has the id {connection.cluster_id}" if connection.cluster_id else "has no id"
+            problem = f"the position belongs to the cluster with id {wanted}, but this cluster {found}"
+            advice = "if it was reset or restored from a backup, rebuild what you have derived from the log"
+            raise OtherClusterError(f"{problem}: {advice} ({self._thread.where})")
 
     def entries(
         self, from_revision: int | None, *, follow: bool, node: str, needs_quorum: bool, timeout: float
@@ -193,6 +224,7 @@ class LogReader:
         waiting = secrets.randbits(60)
         budget = TimeBudget(timeout)
         seconds = timeout
+        has_checked_start = False
         while True:
             source, page = self._entries(LOG, revision, node, seconds)
             for entry in page.entries:
@@ -206,6 +238,9 @@ class LogReader:
             seems_complete = is_at_end and page.end_revision >= self._wanted_end(end, node)
             if seems_complete and end.confirm_if_due():
                 budget.renew()
+            if end.position and not has_checked_start:  # A quorum has confirmed an end for the first time.
+                has_checked_start = True
+                warn_beyond_end(from_revision, end.position - 1)
             wanted_end = self._wanted_end(end, node)
             is_behind = page.end_revision < wanted_end
             # The timeout runs only while the nodes lag and deliver nothing.

@@ -22,7 +22,7 @@ from redpaxos.paxos.values import Entry
 from redpaxos.rpc.arguments import check_type
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import FOREVER_SECONDS, TimeBudget
-from redpaxos.rpc.log_reader import QUIET_SECONDS, LogReader, warn_no_quorum
+from redpaxos.rpc.log_reader import QUIET_SECONDS, LogReader, warn_beyond_end, warn_no_quorum
 from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.reads import PAGE_SECONDS
 from redpaxos.rpc.thread import ClientThread
@@ -46,6 +46,7 @@ class SelectionReader:
         self._end_revision = 0  # The highest end of the log in any page so far.
         self._due = -math.inf  # When a reader that follows asks a quorum again, unless the log grows.
         self._has_warned = False
+        self._unchecked: Selection | None = None  # The first request, until its start is compared with a confirmed end.
         self._source = ""  # The node for long polls, which sent the last unconfirmed page.
         # The last long poll. A repeat has the same number, so that a node responds only once. A poll for another
         # position has a new number, so that a late response is never taken for its page.
@@ -55,6 +56,7 @@ class SelectionReader:
         """Yield the entries from this revision and time on whose stream begins with `prefix`."""
         left = END_SLOT if limit is None else limit
         selection = Selection(revision, min(left, _PAGE_ENTRY_COUNT), prefix=prefix, since=since)
+        self._unchecked = selection
         page = self._first_page(selection, "reading by prefix" if prefix else "reading by time")
         while left:
             if page.is_trimmed:
@@ -87,6 +89,7 @@ class SelectionReader:
         # To a node, position 0 of a backwards read is the last version.
         position = version or (0 if backwards else 1)
         selection = Selection(position, min(left, _PAGE_ENTRY_COUNT), name, backwards)
+        self._unchecked = selection
         page = self._first_page(selection, "a stream")
         while left:
             if page.is_trimmed or (backwards and _reaches_trimmed(page, left)):
@@ -122,6 +125,7 @@ class SelectionReader:
         page = self._log_reader.confirmed(request, self._node, self._timeout, needs_quorum=self._needs_quorum)
         self._due = time.monotonic() + QUIET_SECONDS
         if isinstance(page, SelectedPage):
+            self._check_start(page)
             self._has_warned = False
             self._source = ""  # That node may be partitioned, so it must show that it has caught up.
             return self._noted(page)
@@ -130,6 +134,13 @@ class SelectionReader:
             warn_no_quorum()
             self._has_warned = True
         return page
+
+    def _check_start(self, confirmed: SelectedPage) -> None:
+        """Warn if the read has started beyond the end, according to the first page that a quorum confirms."""
+        if (first := self._unchecked) is not None:
+            self._unchecked = None
+            last = confirmed.last_version if first.stream else confirmed.end_revision - 1
+            warn_beyond_end(first.position, last, first.stream)
 
     def _page(self, selection: Selection, budget: TimeBudget | None = None) -> SelectedPage:
         """Return a page from a node that has everything that this read, and by default this client, has seen."""

@@ -167,7 +167,7 @@ def test_a_revision_past_the_end_of_the_log_is_reported(cluster: Redpaxos) -> No
     result = cluster("log", "show", "--from", str(end + 1))
     assert (result.exit_code, result.stdout) == (0, "")
     assert said(result).startswith("redpaxos: the log ends at revision ")
-    assert said(result).endswith(f", so revision {end + 1} does not exist yet")
+    assert f", so revision {end + 1} does not exist yet; " in said(result)
 
 
 def test_every_node_shows_every_chosen_slot(cluster: Redpaxos) -> None:

@@ -2,13 +2,14 @@
 
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack, closing, suppress
 from itertools import accumulate, count
 
 import pytest
 
 import redpaxos
 from redpaxos.admin.health import Health
+from redpaxos.testing import LocalCluster
 from tests.examples.test_programs import running
 from tests.examples.test_publisher_and_consumer import NODE
 from tests.recipe_safety.schedules import every_schedule
@@ -179,3 +180,17 @@ def test_a_writer_outlasts_a_killed_leader_and_its_predecessor_stays_fenced(node
     log = list(nodes.cluster.log())
     assert [entry.value for entry in log[3:]] == [["new", number] for number in range(20)]
     assert log[3].ballot[1] != log[-1].ballot[1]
+
+
+def test_the_database_recipe_refuses_to_resume_on_another_cluster(monkeypatch):
+    setup, keyword, loop = block_with("recipes.md", "UPDATE progress").partition("with redpaxos.connect")
+    names = {}
+    exec(setup, names)
+    with closing(names["books"]), LocalCluster("memory") as first, LocalCluster("memory") as second:
+        second.connect().propose_many([{"sold": "lamp"}] * 5)
+        monkeypatch.setattr(redpaxos, "connect", lambda *_, **__: first.connect())
+        exec(keyword + loop, names)
+        monkeypatch.setattr(redpaxos, "connect", lambda *_, **__: second.connect())
+        with pytest.raises(redpaxos.OtherClusterError):
+            exec(keyword + loop, names)
+        assert names["books"].execute("SELECT * FROM sales").fetchall() == [("chair",), ("table",)]

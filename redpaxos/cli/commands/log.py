@@ -89,6 +89,9 @@ def show(
 
     If no quorum confirms the end of the log, prints what one node has and warns on standard error. With --node, prints
     that node's view without waiting for a quorum.
+
+    Warns if --from is beyond the end. To resume from a stored position, also pass the --cluster-id that you stored with
+    it: a cluster that was restored or reset then exits with 4 instead of skipping entries.
     """
     from redpaxos.paxos.groups import LOG
     from redpaxos.rpc.arguments import checked_since
@@ -99,8 +102,8 @@ def show(
         select = client.stream(stream).entries if stream else partial(client.entries, prefix=prefix or "", since=since)
         read = partial(select, node=node, needs_quorum=require_quorum, timeout=timeout)
         if from_revision:
-            if not stream:
-                _say_if_beyond_end(client, from_revision, node, timeout, needs_quorum=require_quorum)
+            if node and not require_quorum:
+                _say_if_beyond_end(client, from_revision, stream, node, timeout)
             entries: Iterator[Entry] = read(from_revision)
         elif stream or since:
             # Starting at 1 mentions a trim only if it may have removed a selected entry.
@@ -139,8 +142,8 @@ def tail(
 ) -> None:
     """Print the latest log entries, then follow new ones.
 
-    Prints each entry as `log show` does, in order and exactly once. If the log has not reached --from yet, waits for
-    it. With --prefix, the default start is still among the last entries of the whole log.
+    Prints each entry as `log show` does, in order and exactly once. If the log has not reached --from yet, warns and
+    waits for it. With --prefix, the default start is still among the last entries of the whole log.
 
     Runs until Ctrl-C. Once started, it waits out an outage of Redis or the cluster and resumes where it left off.
     """
@@ -157,7 +160,8 @@ def tail(
                 client.first_revision(node=node, timeout=timeout),
                 client.end_revision(node=node, timeout=timeout) - _TAIL_COUNT,
             )
-            _say_if_beyond_end(client, first, node, timeout)
+        if node:
+            _say_if_beyond_end(client, first, stream, node, timeout)
         select = client.stream(stream).entries if stream else partial(client.entries, prefix=prefix or "")
         read = partial(select, follow=True, node=node, timeout=timeout)
         follow = partial(follow_with_retries, read, place=lambda entry: entry.version if stream else entry.revision)
@@ -266,16 +270,17 @@ def _read_from_beginning(read: Callable[[int], Iterator["Entry"]], stream: str |
     yield from chain(first_entries, entries)
 
 
-def _say_if_beyond_end(
-    client: "Client", revision: int, node: str, timeout: float, *, needs_quorum: bool = False
-) -> None:
-    """Print a notice if the log has not reached this revision."""
-    if revision == 1:  # Revision 1 cannot be past the end, so skip the query.
+def _say_if_beyond_end(client: "Client", position: int, stream: str | None, node: str, timeout: float) -> None:
+    """Print a notice if a node has not reached this revision or version. The client warns only of a confirmed end."""
+    if position == 1:  # Position 1 cannot be past the end, so skip the query.
         return
-    end = client.end_revision(node=node, needs_quorum=needs_quorum, timeout=timeout)
-    if revision > end:
-        where = f" on {node}" if node else ""
-        say(f"the log ends at revision {end - 1}{where}, so revision {revision} does not exist yet")
+    if stream:
+        last = client.stream(stream).last_version(node=node, timeout=timeout)
+    else:
+        last = client.end_revision(node=node, timeout=timeout) - 1
+    if position > last + 1:
+        subject, unit = (f"stream {stream!r}", "version") if stream else ("the log", "revision")
+        say(f"{subject} ends at {unit} {last} on {node}, so {unit} {position} does not exist yet")
 
 
 def follow_with_retries(read: Callable[[int], Iterator[T]], first: int, place: Callable[[T], int]) -> Iterator[T]:
