@@ -84,8 +84,7 @@ class Learner(Member):
         receiver's inbox. If the log is trimmed past a slow receiver, the learner fails with TrimmedError.
         """
         if not isinstance(receiver, pykka.ActorRef):
-            advice = "pass what your actor's start() returns"
-            raise TypeError(f"the receiver must be an ActorRef, found {type(receiver).__name__}: {advice}")
+            raise TypeError(f"the receiver must be an ActorRef, as start() returns, found {type(receiver).__name__}")
         if from_revision is not None and from_revision < 1:
             raise ValueError(f"from_revision must be 1 or more, found {from_revision!r}")
         if self._paxos_closing.is_set():
