@@ -53,6 +53,7 @@ from redpaxos.paxos.messages.wire import Accept, Accepted, AskReport, Report
 from redpaxos.paxos.releases import TRIM_RELEASE
 from redpaxos.paxos.role_group import STEADY, RoleGroup
 from redpaxos.paxos.rollback_detection.detector import RollbackDetector
+from redpaxos.paxos.settings import shared_values
 from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Record
@@ -518,6 +519,7 @@ class Cycle:
             "is_mute": self._frame_checks.loopback.is_mute,
             "release": RELEASE,
             "highest_release": self._wiring.context.settings.max_cluster_version,
+            "settings": shared_values(self._wiring.context.settings),
             "offers": self._wiring.context.releases.offered,
             "cluster_release": self._wiring.context.releases.cluster,
             "cluster_id": self._wiring.context.cluster_id.known,

@@ -32,13 +32,14 @@ _TRANSITIONS: dict[type, str] = {
     local.Refreshed: "refreshed",
     local.NeedsSnapshot: "snapshot_needed",
     local.Restored: "snapshot_received",
+    local.Trimming: "trimming",
 }
 # The number of recent leader changes in a report.
 _CHANGE_COUNT = 10
 _DamageEvent = local.DamageFound | local.DamageRepaired
 NODE_EVENTS = frozenset(
     (*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn, local.RunJob)
-) | {local.DamageFound, local.DamageRepaired, local.SnapshotDamaged}
+) | {local.DamageFound, local.DamageRepaired, local.SnapshotDamaged, local.TrimHeldBack}
 """The types of the local messages that affect the node."""
 
 
@@ -76,6 +77,8 @@ class NodeEvents:
                 self._note_damage(message)
             elif isinstance(message, local.SnapshotDamaged):
                 self._wiring.host.warn("snapshot_damaged", f"{self._actor_name}: {message}")
+            elif isinstance(message, local.TrimHeldBack):
+                self._wiring.host.warn("trim_held_back", f"{self._actor_name}: {message}")
             elif isinstance(message, local.ReadyToStop):
                 self._has_retired = True
             elif isinstance(message, local.MembersDecided):

@@ -8,6 +8,9 @@ decrees           decides write-once named values, and lists their names
 key_expiry        expires keys that have a time to live
 backups           serves the pages of a backup, and loads a backup's log
 retention         trims old entries from the log, on request or according to the settings
+retention_poll    asks the nodes that can lead for their retention settings
+byte_limit        measures which entries `retention_bytes` keeps
+trim_notices      limits the rate at which trims are logged
 decree_fast_path  decides an uncontested decree in fewer steps
 operations        proposes state machine operations within a session
 classes           runs the calls and reads of replicated classes

@@ -1,5 +1,7 @@
 """The leader decides what to trim, and all replicas, including lagging ones, get the same revisions and ids."""
 
+import json
+
 import pytest
 
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
@@ -13,19 +15,21 @@ from redpaxos.paxos.messages.wire import (
     Accept,
     Accepted,
     AskChosen,
+    AskReport,
     ChosenPage,
     Decided,
     Echo,
     Outcome,
     Promise,
     ReadLog,
+    Report,
     Submit,
     Vote,
 )
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.retention import Retention
-from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.settings import Settings, shared_values
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.values import Command, Trim, Upgrade
 from tests.unit.node_context import FIRST, context, empty_store, end_cycle, started
@@ -37,8 +41,14 @@ def command(name):
     return Command(name, b'"secret %b"' % name.encode())
 
 
+def report(settings, kind="proposer", actors=("acceptor", "proposer"), **more):
+    """Return an actor's report. Without settings, it is that of a node before release 8."""
+    shared = {"settings": shared_values(settings)} if settings else {}
+    return Report(json.dumps({"kind": kind, "actors": actors, **shared, **more}).encode())
+
+
 class Node:
-    """The log's roles on a store. Two acceptors vote for whatever they propose."""
+    """The log's roles on a store. Two acceptors vote for whatever they propose, and have the same settings."""
 
     def __init__(self, assemble=assemble_learner, name="a1", **settings):
         self.store, self.context, self.assemble = empty_store(), context(name, settings=Settings(**settings)), assemble
@@ -65,10 +75,13 @@ class Node:
 
     def wait(self, days=0):
         self.context.time.milliseconds += int(days * DAY)
-        for _ in range(10):
-            self.receive(Expired(HEARTBEAT))
+        # The first check asks the other nodes, and the second one counts their votes.
+        for _ in range(20):
+            said = self.receive(Expired(HEARTBEAT))
             for acceptor in ("a1", "a2"):
                 self.receive(Echo(self.roles.role(LogProposer).phase.ballot), acceptor)
+                if AskReport() in said:
+                    self.receive(report(self.context.settings), acceptor)
 
     def read(self, revision):
         (page,) = self.receive(ReadLog(7, revision), "c")
