@@ -5,6 +5,7 @@ status      the fields of `status -o json`
 health      the health of the cluster and of each node, and early warnings
 quota       the cluster's quota usage, and the related warnings
 replicas    warns when too few nodes hold the data whose votes the acceptors have deleted
+settings    compares the settings that should be equal on all nodes
 usage       the number of keys and bytes under each prefix
 distance    each node's round-trip time to Redis, and advice on which node should lead
 overview    tables of nodes, leaders and locks, for the status page and for `status`

@@ -1,7 +1,7 @@
 """Test a Redis server the way a node would use it, and report what works and how to fix the rest.
 
 The tests change nothing on the server. They publish only on channels with random names, so a running cluster receives
-nothing.
+nothing. Only the comparison of the nodes' settings needs their status reports.
 """
 
 import re
@@ -15,6 +15,8 @@ from typing import Any, Literal, NamedTuple
 
 import redis
 
+from redpaxos.admin.report import Report
+from redpaxos.admin.settings import SAME_SETTINGS_ADVICE, differences
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
 from redpaxos.paxos.effects import BROADCAST_TARGETS
 from redpaxos.paxos.published.channels import PROPOSE, reply_channel
@@ -76,6 +78,20 @@ def examine(address: Address, cluster: str, node: str) -> Iterator[Finding]:
         yield Finding(check, "failed", reason if "; " in reason else f"{reason}; {_ADVICE[check]}")
     finally:
         finder.move_to_next()  # Closes the connection to a Sentinel.
+
+
+def compare_settings(reports: list[Report]) -> Finding:
+    """Check that the responding nodes agree on the settings that should be equal."""
+    if not reports:
+        return Finding("settings", "unknown", "no node responds; if the cluster is running, check --secret-file")
+    compared = ", ".join(report.node for report in reports if report.settings)
+    older = ", ".join(report.node for report in reports if not report.settings)
+    note = f"; not reported by {older}, before version 0.8" if older else ""
+    if found := differences(reports):
+        return Finding("settings", "warning", f"{'; '.join(found)}; {SAME_SETTINGS_ADVICE}{note}")
+    if not compared:
+        return Finding("settings", "unknown", note.removeprefix("; "))
+    return Finding("settings", "unknown" if older else "ok", f"no difference on {compared}{note}")
 
 
 def server_version(address: Address) -> str:

@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 from redpaxos.admin.quota import usage_in
 from redpaxos.admin.report import RawReport, Report, read_reports
+from redpaxos.admin.settings import deviations
 from redpaxos.errors import CHECK_NAME_AND_SECRET
 from redpaxos.paxos.errors import RESET_ADVICE
 from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, STORE_CHECK_RELEASE
@@ -34,6 +35,7 @@ WARNING_KINDS = (
     "class_change_unstored",
     "redis_denied",
     "entry_time_ahead",
+    "settings_differ",
 )
 HALF_RESTORED = (
     "a restore is not finished, so writes are rejected and reads are incomplete: wait, or run redpaxos restore again"
@@ -447,7 +449,8 @@ class Health:
             for report in self.reports
             for kind, text in _node_warnings(report, median_time)
         ]
-        return of_nodes + self._quota_warnings()
+        of_settings = [NodeWarning(node, "settings_differ", text) for node, text in deviations(self.reports).items()]
+        return of_nodes + of_settings + self._quota_warnings()
 
     def _quota_warnings(self) -> list[NodeWarning]:
         """Return the quota warnings. All nodes have the same state, so one report is enough."""

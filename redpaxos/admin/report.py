@@ -96,6 +96,8 @@ class Report(Struct, frozen=True):
     """The highest release that the node's settings allow the cluster to operate as."""
     cluster_release: int = 1
     """The release that the cluster operates as."""
+    settings: dict[str, int | float] = {}
+    """The values of the settings that should be equal on all nodes."""
     offers: dict[str, int] = {}
     """The release that each node has offered to operate as."""
     cluster_id: str = ""

@@ -31,6 +31,8 @@ _OVERVIEW_SECONDS = 1.0
 # The monitor closes its own client when the page has not been requested for this long.
 _IDLE_SECONDS = 10.0
 _STOP_SECONDS = 0.5
+# The warnings that need the other nodes' reports.
+_COMPARED_KINDS = ("clock_apart", "settings_differ")
 
 
 def _clock_offset_seconds() -> float:
@@ -77,7 +79,7 @@ class Monitor:
         self._client: Client | None = None
         self._overview: dict[str, Any] = {}
         self._overview_at = -math.inf
-        self._clock_warnings: list[NodeWarning] = []
+        self._compared_warnings: list[NodeWarning] = []
         self._unstored_text = ""
         self._compared_offset_seconds = _clock_offset_seconds()  # As of the last clock comparison.
         self._was_healthy = False  # Whether the last check of the other nodes found no problem.
@@ -109,7 +111,7 @@ class Monitor:
 
     def early_warnings(self, health: Health) -> list[NodeWarning]:
         """Return the warnings about this node."""
-        return health.early_warnings() + self._clock_warnings
+        return health.early_warnings() + self._compared_warnings
 
     def why_not_ready(self, health: Health) -> str:
         """Return why the node is not ready, or an empty string if it is."""
@@ -147,21 +149,23 @@ class Monitor:
         self._logged_kinds = set(texts)
 
     def look_at_others(self) -> None:
-        """Compare the nodes' clocks, and log the members that run without an acceptor.
+        """Compare the nodes' clocks and settings, and log the members that run without an acceptor.
 
         A bootstrap would wait for those members forever.
         """
         with self._lock:
             health = Health((self._borrow() or self._connected()).reports())
         self._compared_offset_seconds = _clock_offset_seconds()
-        self._clock_warnings = [
-            warning for warning in health.early_warnings() if (warning.node, warning.kind) == (self.name, "clock_apart")
+        self._compared_warnings = [
+            warning
+            for warning in health.early_warnings()
+            if warning.node == self.name and warning.kind in _COMPARED_KINDS
         ]
         found = health.without_acceptor()
         if found and found != self._without_acceptor:
             _log.warning("node %s: %s", self.name, found, extra={"event": "no_acceptor"})
         self._without_acceptor = found
-        self._was_healthy = health.healthy and not found and not self._clock_warnings
+        self._was_healthy = health.healthy and not found and not self._compared_warnings
 
     def is_wide_look(self, check_count: int) -> bool:
         """Return whether this periodic check, identified by its number, should also query the other nodes."""

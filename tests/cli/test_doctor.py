@@ -2,12 +2,15 @@
 
 import os
 from ipaddress import ip_address
+from itertools import takewhile
 
 import pytest
 import redis
 from cryptography import x509
 
 from redpaxos.admin import doctor as examination
+from redpaxos.paxos.messages.codec import Codec
+from redpaxos.paxos.messages.wire import AskReport
 from tests.cli.conftest import lines_of, said
 from tests.proxy import Proxy
 from tests.readme.pages import blocks
@@ -49,21 +52,24 @@ def test_a_plain_server_gets_a_line_for_each_check(server, redpaxos):
     assert found.pop("round trip") in ("ok", "warning")
     assert found.pop("buffer") == ("warning" if server.cli("CONFIG", "GET", UNCOUNTED_SIZE) else "ok")
     assert found == dict.fromkeys(("TLS", "commands", "channels", "role", "connections", "memory"), "ok") | {
-        "login": "warning"
+        "login": "warning",
+        "settings": "unknown",
     }
 
 
-def test_it_changes_nothing_and_a_cluster_receives_nothing(server, doctor):
+def test_it_changes_nothing_and_a_cluster_receives_only_status_requests(server, doctor):
     with redis.Redis.from_url(server.unix_url) as client, client.pubsub() as listener:
         listener.psubscribe("*")
         assert listener.get_message(timeout=60)["type"] == "psubscribe"
         server.cli("CONFIG", "RESETSTAT")
         doctor(server.url, *NODE)
         client.publish("end", "")
-        received = list(iter(lambda: listener.get_message(timeout=60)["channel"], b"end"))
+        messages = iter(lambda: listener.get_message(timeout=60), None)
+        received = list(takewhile(lambda message: message["channel"] != b"end", messages))
     assert received
     private = (b"redpaxos:heartbeat:", b"redpaxos:{demo.0}:client-", b"redpaxos:demo:reply:")
-    assert [name for name in received if not name.startswith(private)] == []
+    frames = [message["data"] for message in received if not message["channel"].startswith(private)]
+    assert {each.message for frame in frames for each in Codec("demo").decode(frame).messages} == {AskReport()}
     used = {name.removeprefix("cmdstat_") for name in server.cli("INFO", "commandstats")}
     own = {"config|resetstat", "client|setinfo", "client|maint_notifications", "punsubscribe"}
     assert used - own <= {"publish", "subscribe", "psubscribe", "client|reply", "info", "config|get", "hello"}

@@ -4,20 +4,26 @@
 `redpaxos report` collects the data for a bug report.
 """
 
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, Urls, config_option, credentials_options, env_option, output_option
+from redpaxos.cli.options import Cluster, FilePath, Urls, config_option, credentials_options, env_option, output_option
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.cli.repeated import CheckedCommand
-from redpaxos.errors import NotDoneError
+from redpaxos.errors import NotDoneError, RedpaxosError
 from redpaxos.paxos.aliases import with_aliases
+from redpaxos.paxos.errors import ConfigurationError
+
+if TYPE_CHECKING:
+    from redpaxos.admin.doctor import Finding
 
 # The timeout for the nodes' reports. A node that is down never responds.
 _REPORT_SECONDS = 1.0
+# How long `doctor` waits for its client's connection, which may include a slow credentials command.
+_CONNECT_SECONDS = 30.0
 
 
 @click.command(cls=CheckedCommand)
@@ -86,7 +92,13 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     "cluster_name",
     default="",
     metavar="NAME",
-    help="Also check the permissions for this cluster's channels.",
+    help="Also check the permissions for this cluster's channels, and compare the settings of its running nodes.",
+)
+@env_option(
+    "--secret-file", type=FilePath(), metavar="FILE", help="File with the cluster's secret, to query its nodes."
+)
+@env_option(
+    "--second-secret-file", type=FilePath(), metavar="FILE", help="File with a second secret that is also accepted."
 )
 @env_option(
     "--name",
@@ -98,12 +110,22 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
 @config_option
 @output_option
 def doctor(
-    *, urls: tuple[str, ...], redis: tuple[str, ...], cluster_name: str, node_name: str, as_json: bool, **login: str
+    *,
+    urls: tuple[str, ...],
+    redis: tuple[str, ...],
+    cluster_name: str,
+    node_name: str,
+    secret_file: str | None,
+    second_secret_file: str | None,
+    as_json: bool,
+    **login: str,
 ) -> int:
     """Check whether a Redis server is suitable for a cluster.
 
     Checks TLS, authentication, commands, latency, channel permissions, and the server's role and limits. Prints one
     line per check, with advice. Exits with 4 if a node could not use the server.
+
+    With --cluster, also names each setting that should be equal on all nodes and differs.
 
     Needs no running node, changes nothing, and is safe to run alongside a live cluster.
     """
@@ -116,20 +138,51 @@ def doctor(
         raise click.UsageError("specify the server to check, for example: redpaxos doctor redis://localhost:6379")
     cluster = check_name("cluster", cluster_name) if cluster_name else ""
     node = check_name("node", node_name) if node_name else ""
-    failed = []
-    for address in find_addresses(servers_in(login, urls or redis)):
+    failed: dict[str, list[str]] = {}
+    addresses = find_addresses(servers_in(login, urls or redis))
+    for address in addresses:
         if not as_json:
             print_line(address.name)
         for finding in examine(address, cluster, node):
-            if as_json:
-                print_json({"server": address.name, **finding._asdict()})
-            else:
-                print_line(f"  {finding.verdict:<8} {finding.check:<12} {finding.text}")
+            _print_finding(address.name, finding, as_json=as_json)
             if finding.verdict == "failed":
-                failed.append(f"{address.name} ({finding.check})")
+                failed.setdefault(address.name, []).append(finding.check)
+    usable = [address for address in addresses if address.name not in failed]
+    if cluster and usable:
+        nodes = Cluster(
+            cluster,
+            urls or redis,
+            b"",
+            credentials_file=login["credentials_file"],
+            credentials_command=login["credentials_command"],
+            wait_seconds=_CONNECT_SECONDS,
+        )
+        _print_finding(usable[0].name, _settings_finding(nodes, secret_file, second_secret_file), as_json=as_json)
     if failed:
-        say(f"a node could not use {', '.join(failed)}")
+        checks = [f"{server} ({check})" for server in failed for check in failed[server]]
+        say(f"a node could not use {', '.join(checks)}")
     return ExitCode.NOT_DONE if failed else ExitCode.DONE
+
+
+def _print_finding(server: str, finding: "Finding", *, as_json: bool) -> None:
+    if as_json:
+        print_json({"server": server, **finding._asdict()})
+    else:
+        print_line(f"  {finding.verdict:<8} {finding.check:<12} {finding.text}")
+
+
+def _settings_finding(cluster: Cluster, secret_file: str | None, second_secret_file: str | None) -> "Finding":
+    """Compare the nodes' settings. An error only makes the result unknown, since the server may still be suitable."""
+    from redpaxos.admin.doctor import Finding, compare_settings
+    from redpaxos.admin.report import read_reports
+    from redpaxos.config import read_secret
+
+    try:
+        secret, second_secret = (read_secret(file) if file else b"" for file in (secret_file, second_secret_file))
+        with cluster._replace(secret=secret, second_secret=second_secret).connect() as client:
+            return compare_settings(read_reports(client.reports(timeout=_REPORT_SECONDS)))
+    except (RedpaxosError, ConfigurationError) as error:
+        return Finding("settings", "unknown", f"the nodes cannot be queried: {error}")
 
 
 @click.command(cls=CheckedCommand)
@@ -140,8 +193,8 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     Omits secrets, passwords, the credentials command, and all keys and values. Includes server addresses and the names
     of the cluster, its nodes and its replicated classes.
 
-    Nodes do not report their settings, so run this with a node's --config and environment. Changes nothing, and exits
-    with 0 even if Redis or the cluster is down.
+    Nodes report only some settings, so run this with a node's --config and environment. Changes nothing, and exits with
+    0 even if Redis or the cluster is down.
     """
     from redpaxos.admin.bug_report import changed_settings, server_findings, shown_options, versions
     from redpaxos.channels.names import check_name
