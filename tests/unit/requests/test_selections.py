@@ -6,13 +6,14 @@ from msgspec.structs import replace
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Expired, JsonRead
+from redpaxos.paxos.messages.local import Chosen, Expired, JsonRead, Trimmed
 from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, Selection, TrimLog
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests import log_pages
 from redpaxos.paxos.requests.log_pages import CONTINUE, LogPageHandler
 from redpaxos.paxos.requests.selections import PageReader
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Append, Command, DigestRequest, Part, Trim, Upgrade
 from tests.unit.node_context import FIRST, SETTINGS, empty_store, end_cycle, keep, started
 from tests.unit.requests import test_json_reads
@@ -175,6 +176,22 @@ def test_a_read_reflects_the_slots_that_are_executed_but_not_stored_yet():
     assert [revisions(send.message) for send in learner.roles.handle("c", Expired(CONTINUE)).send] == [[1]]
     keep(learner.store, second)
     assert revisions(*learner.cycle(Expired(CONTINUE))) == [2]
+
+
+@pytest.mark.parametrize(
+    "horizon",
+    [Horizon(LOG, first_revision=3), Horizon(LOG, end_slot=2, first_revision=2)],
+    ids=["it lacks a trimmed entry", "it may lack a removed slot"],
+)
+def test_a_replica_that_has_not_reached_its_peers_horizon_reports_no_last_version(horizon):
+    learner = Learner()
+    learner.cycle(learner.chosen(to("b", 1)))
+    learner.cycle(Trimmed(horizon))
+    request = ReadSelection(7, Selection(1, stream="a"))
+    assert learner.cycle(request) == []
+    learner.cycle(learner.chosen(to("a", 1)))
+    (page,) = learner.cycle(request)
+    assert (page.last_version, page.end_revision) == (1, 3)
 
 
 def test_the_oldest_waiting_read_is_evicted_and_a_decree_has_no_selections(monkeypatch):
