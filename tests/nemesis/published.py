@@ -1,5 +1,7 @@
 """Kill nodes under a publisher that repeats ids, some of them trimmed, and check that nothing is lost or doubled.
 
+A second publisher appends to streams, whose versions must survive the kills and the trims.
+
 Run it as `python -m tests.nemesis.published [KILLS [FILE [SEED]]]`.
 """
 
@@ -15,6 +17,7 @@ from tempfile import TemporaryDirectory
 import redis
 
 from tests.integration.cluster import MEMBERS, Cluster, eventually
+from tests.nemesis.published_streams import StreamPublisher
 from tests.parts import Ended, parse_arguments, work_off
 from tests.servers import RedisServer
 
@@ -48,25 +51,33 @@ class Publisher:
                 self.publish(sorted(self.unanswered))
             elif message["type"] == "message":
                 entry = json.loads(message["data"])
+                if "stream" in entry:
+                    continue
                 assert entry["value"] == entry["id"], entry
                 assert self.revisions.setdefault(entry["id"], entry["revision"]) == entry["revision"], entry
                 self.unanswered.discard(entry["id"])
 
 
-def check_logs(client, revisions, first_revision):
+def check_logs(client, revisions, streams, first_revision):
     """Require that the revisions have no gap or duplicate, and that every node has exactly these entries."""
-    assert sorted(revisions.values()) == list(range(1, len(revisions) + 1))
-    expected = sorted((revision, each) for each, revision in revisions.items() if revision >= first_revision)
+    entries = [(revision, each) for each, revision in revisions.items()]
+    entries += [(revision, value) for revision, (_, _, value, _) in streams.entries.items()]
+    assert sorted(revision for revision, _ in entries) == list(range(1, len(entries) + 1))
+    expected = sorted(entry for entry in entries if entry[0] >= first_revision)
 
     def has_log(node):
         return [(entry.revision, entry.value) for entry in client.log(first_revision, node=node)] == expected
 
     for node in MEMBERS:
         eventually(partial(has_log, node), 60)
+        streams.check_node(client, node, first_revision)
 
 
 def kill_under_publisher(seed, kill_count):
-    """Run one cluster. Even seeds use the journal, and odd ones plain SQLite."""
+    """Run one cluster. Even seeds use the journal, and odd ones plain SQLite.
+
+    Return the numbers of plain ids, of appends to streams, and of conflicts.
+    """
     chance = Random(seed)
     options = ("--storage", ("journal", "sqlite")[seed % 2])
     with (
@@ -76,9 +87,11 @@ def kill_under_publisher(seed, kill_count):
         cluster.client() as client,
         redis.Redis.from_url(server.unix_url) as connection,
         connection.pubsub() as subscription,
+        connection.pubsub() as replies,
     ):
         cluster.start(options=options)
         publisher = Publisher(connection, subscription)
+        streams = StreamPublisher(connection, replies, chance)
         first_revision = 1
         for _ in range(kill_count):
             victims = chance.choice([[cluster.leader(client)]] * 2 + [[chance.choice(MEMBERS)], MEMBERS])
@@ -87,26 +100,39 @@ def kill_under_publisher(seed, kill_count):
             chance.shuffle(ids)
             # Single proposals take the fast path, whose slots are written lazily.
             single_count = chance.randrange(50)
+            appends = streams.draw()
             for each in ids[:single_count]:
                 publisher.publish([each])
                 publisher.wait()
-            publisher.publish(ids[single_count:])
+            for each in appends[: single_count // 3]:
+                streams.publish([each])
+                streams.wait()
+            # The appends are spread among the other proposals, so that some are in flight at the kill.
+            for index in range(10):
+                publisher.publish(ids[single_count + index :: 10])
+                streams.publish(appends[single_count // 3 + index :: 10])
             publisher.wait(left_count=chance.randrange(800))
             cluster.kill(*victims)
             cluster.start(*victims, options=options)
             publisher.publish(ids[:single_count])
             publisher.wait()
-            check_logs(client, publisher.revisions, first_revision)
-            first_revision = client.trim(chance.randint(first_revision, len(publisher.revisions)), timeout=60)
+            streams.publish(appends[: single_count // 3])
+            streams.wait()
+            check_logs(client, publisher.revisions, streams, first_revision)
+            last_revision = len(publisher.revisions) + len(streams.entries)
+            first_revision = client.trim(chance.randint(first_revision, last_revision), timeout=60)
         assert not cluster.ended()
-    return len(publisher.revisions)
+    return len(publisher.revisions), len(streams.committed), streams.conflict_count
 
 
 def part(seed, kill_count):
     try:
-        return Ended(f"{kill_count} kills, {kill_under_publisher(seed, kill_count)} ids, each once")
+        id_count, append_count, conflict_count = kill_under_publisher(seed, kill_count)
     except AssertionError as error:
         return Ended(repr(error), is_wrong=True)
+    return Ended(
+        f"{kill_count} kills, {id_count} ids and {append_count} appends, each once, {conflict_count} conflicts"
+    )
 
 
 if __name__ == "__main__":

@@ -10,4 +10,6 @@ pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 @pytest.mark.parametrize("seed", [0, 1], ids=["journal", "sqlite"])
 def test_published_ids_are_chosen_once_through_kills_repeats_and_trims(seed):
     """Waits for two elections."""
-    assert kill_under_publisher(seed, 2) == 1200
+    id_count, append_count, conflict_count = kill_under_publisher(seed, 2)
+    assert id_count == 1200
+    assert min(append_count, conflict_count) > 0
