@@ -73,6 +73,8 @@ class AppendChecker:
         self._invalid: set[Append] = set()
         # The reply names of requests that a link has corrupted for some node.
         self._corrupted: set[str] = set()
+        # The client and attempts that each incarnation of a node has told that an entry is new, by its revision.
+        self._told_new: dict[tuple[str, int, int], tuple[str, tuple[int, ...]]] = {}
 
     # ---- requests ----------------------------------------------------------------------------------------------------
 
@@ -111,12 +113,16 @@ class AppendChecker:
 
     # ---- responses to clients ----------------------------------------------------------------------------------------
 
-    def check_outcome(self, who: str, client: str, outcome: Outcome) -> None:
+    def check_outcome(self, who: str, incarnation: int, client: str, outcome: Outcome) -> None:
         """Check a response against each attempt that it answers. requests.py checks the individual entries."""
         for attempt in outcome.attempts:
             append = self._attempts.get((client, attempt))
             if problem := self._wrong_outcome(append, outcome):
                 self._fail("outcomes", f"{who} tells {client} {render(outcome)} for {render(append)}: {problem}")
+        if outcome.kind is OutcomeKind.DONE and not outcome.is_repeat:
+            caller = client, outcome.attempts
+            if self._told_new.setdefault((who, incarnation, outcome.entries[0].revision), caller) != caller:
+                self._fail("outcomes", f"{who} tells {client} {render(outcome)}: it is not marked as a repeat")
 
     def _wrong_outcome(self, append: Append | None, outcome: Outcome) -> str:
         """Check a response. Return an error message, or an empty string. `append` is None for a plain Submit."""

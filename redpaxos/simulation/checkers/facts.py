@@ -93,6 +93,8 @@ class Group:
         self.first_revision = 1
         # The ids of entries below this revision may be used again.
         self.first_id_revision = 1
+        # The revision after the latest entry that a node has reported to a client or on a JSON channel.
+        self.reported_end = 1
         # The query results returned by the runners of replicated classes, by machine, state version and query.
         self.runner_answers: dict[tuple[str, int, bytes], set[bytes]] = {}
 
@@ -208,7 +210,7 @@ class Group:
 
     def _add_entries(self, append: Append, number: int, batch: Batch) -> None:
         """Add an entry for each value of an accepted append, to the log and to its stream."""
-        time = batch.time if append.time is None else append.time
+        time = batch.time
         if self.entries and time < self.entries[-1].time:
             time = self.entries[-1].time
         for index, (value, stream) in enumerate(zip(append.values, streams_of(append), strict=True)):
@@ -223,6 +225,10 @@ class Group:
     def last_version(self, stream: str) -> int:
         """Return the version of the stream's last entry, or 0 if it has never had one."""
         return len(self.streams.get(stream, ()))
+
+    def version_before(self, stream: str, revision: int) -> int:
+        """Return the version of the stream's last entry below this revision, or 0 if there is none."""
+        return sum(entry.revision < revision for entry in self.streams.get(stream, ()))
 
     def _refusal(self, append: Append) -> Refusal | None:
         """Return why the log rejects this append now, or None if its conditions hold."""

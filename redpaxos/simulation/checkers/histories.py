@@ -83,7 +83,7 @@ def log_history(observed: list[RecordedRequest], group: Group) -> list[Operation
             _merge_proposal(proposals, operations, record)
         elif record.request.verb == "read" and record.outcome is OutcomeKind.DONE:
             operations += _page_read(record)
-        elif record.request.verb == "end" and record.outcome is OutcomeKind.DONE:
+        elif record.request.verb in ("end", "select-confirmed") and record.outcome is OutcomeKind.DONE:
             operations.append(_operation(record, ("length",), RecordedOutcome.DONE, record.end_revision - 1))
         elif record.request.verb == "door":
             # This proposal has no id, so it may be executed once for each node that receives it. Add one proposal of
@@ -105,7 +105,8 @@ def _append_history(observed: list[RecordedRequest], group: Group) -> Iterator[O
         senders = (record for record in appends if entry.value in (record.request.value, *record.request.values))
         if (first := next(senders, None)) is not None:
             yield _operation(first, ("propose", _token(entry)), RecordedOutcome.UNKNOWN)
-    for record in (record for record in appends if record.outcome is OutcomeKind.CONFLICT):
+    # The conflict of an append to streams may concern a version, which appends.py checks.
+    for record in (each for each in appends if each.outcome is OutcomeKind.CONFLICT and not each.request.parts):
         # A request may share the response to an earlier copy that is still in flight.
         invoked = next(other.invoked for other in appends if other.request.id == record.request.id)
         yield _operation(replace(record, invoked=invoked), ("length",), RecordedOutcome.DONE, record.last_revision)

@@ -16,6 +16,9 @@
   ballots for decrees.
 - one log: Revisions have no gaps, an id is executed once until it expires, and all replicas execute the same commands.
   An append adds all its values if its conditions hold at its position in the log, and otherwise none.
+- streams: Versions count 1, 2, 3 in each stream, times never decrease, and no replica loses a stream's last version
+  (streams.py).
+- pages: A page of a stream, of a prefix or since a time omits no entry, and a trimmed start is refused (pages.py).
 - durability: Acknowledged entries survive the tolerated number of lost disks (durability.py).
 - damage: A repaired row has the chosen value. runs/damage.py checks that damage is found and repaired in time.
 - one state: After the same slot, all replicas have the same digest and the sessions that follow from the log.
@@ -50,15 +53,17 @@ from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.groups import FOUNDING, LOG, is_decree
 from redpaxos.paxos.members import decode_members
 from redpaxos.paxos.quorum import Quorum
-from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
 from redpaxos.paxos.storage.cluster_id import founded_release
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import (
+    Horizon,
     Learned,
     Marked,
     PeerStore,
     Promised,
     Record,
+    Removed,
     Repaired,
     RoundUsed,
     Truncated,
@@ -74,6 +79,7 @@ from redpaxos.simulation.checkers.reference_replica import (
 )
 from redpaxos.simulation.checkers.replicas import ReplicaChecker
 from redpaxos.simulation.checkers.requests import RequestChecker
+from redpaxos.simulation.checkers.streams import STREAMS, wrong_horizon, wrong_notes
 from redpaxos.simulation.world.disks import Disk
 from redpaxos.simulation.world.trace import render
 
@@ -133,6 +139,8 @@ class Invariants:
         self._incarnations: dict[tuple[str, Ballot, str, bool], int] = {}
         # Nodes whose log store was replaced by a stale copy that the guard does not detect.
         self._rolled_back_nodes: set[str] = set()
+        # The highest `end_slot` of a horizon that each node has written.
+        self._horizon_ends: dict[str, int] = {}
         # How often nodes truncated the log.
         self.truncation_count = 0
         # Called with the records that have become durable, after they were checked here.
@@ -189,11 +197,16 @@ class Invariants:
 
         This runs before the sync.
         """
+        # The records are written atomically, so a horizon also covers the removals before it.
+        for horizon in (record for record in records if isinstance(record, Horizon)):
+            self._horizon_ends[disk.node] = max(self._horizon_ends.get(disk.node, 0), horizon.end_slot)
         for record in records:
             if isinstance(record, Learned):
                 self._learned(disk, record)
             elif isinstance(record, Repaired):
                 self._repaired(disk, record)
+            elif isinstance(record, Removed):
+                self._check_notes(disk, record)
             elif isinstance(record, Marked):
                 # These write positions make the disk a witness against copies that lack the writes.
                 self.incarnation_tracker.marked(disk, {record.store: record.marks})
@@ -348,9 +361,10 @@ class Invariants:
                 )
         slot.chosen_at = record.ballot
         slot.value = record.value
-        has_append = any(isinstance(action, Append) for action in decode_batch(record.value).actions)
-        if has_append and (group.name != LOG or self.release < APPEND_RELEASE):
-            self.fail("releases", f"{where} has an append, while the log names release {self.release}")
+        appends = [action for action in decode_batch(record.value).actions if isinstance(action, Append)]
+        needed_release = STREAM_RELEASE if any(append.parts for append in appends) else APPEND_RELEASE
+        if appends and (group.name != LOG or self.release < needed_release):
+            self.fail("releases", f"{where} has {render(tuple(appends))}, while the log names release {self.release}")
         # This slot may extend the chosen prefix of the log. Execute the new slots and check the results.
         commands, operations = group.execute()
         if inconsistency := self.session_leases.check_expired():
@@ -384,7 +398,18 @@ class Invariants:
             return self.fail(
                 "one log", f"{disk.node} executed {where} as {found}, expected {group.executions[record.slot]}"
             )
-        return None
+        return self._check_notes(disk, record)
+
+    def _check_notes(self, disk: Disk, record: Learned | Repaired | Removed) -> None:
+        """Check the versions and times that a replica keeps for a slot."""
+        if record.group != LOG:
+            return
+        log = self.group(LOG)
+        problem = wrong_notes(log, record.slot, record.notes)
+        if isinstance(record, Removed) and not problem:
+            problem = wrong_horizon(log, record.slot, record.notes, self._horizon_ends.get(disk.node, 0))
+        if problem:
+            self.fail(STREAMS, f"{disk.node} writes slot {record.slot} as {type(record).__name__}: {problem}")
 
     def _repaired(self, disk: Disk, record: Repaired) -> None:
         """Check that a damaged row is replaced by the chosen value with its revisions."""
@@ -396,6 +421,7 @@ class Invariants:
         )
         if not is_same_place or not group.has_value(record.slot, record.value):
             self.fail("damage", f"{disk.node} repaired {record.group} slot {record.slot} with {render(record)}")
+        self._check_notes(disk, record)
 
     # ---- proposals ---------------------------------------------------------------------------------------------------
 

@@ -12,6 +12,7 @@ from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.messages.log import ReadSelection, SelectedPage
 from redpaxos.paxos.messages.membership import OtherCluster, StoreRegistered
 from redpaxos.paxos.messages.reads import LeaderConfirmed
 from redpaxos.paxos.messages.repeats import FrameReader
@@ -95,6 +96,10 @@ class MessageChecker:
                     self._check_results(envelope.source, channel, group_message.message)
                 elif isinstance(group_message.message, Outcome) and group_message.group == LOG:
                     self._invariants.requests.appends.check_outcome(
+                        endpoint.name, envelope.incarnation, self._receiver(channel), group_message.message
+                    )
+                elif isinstance(group_message.message, SelectedPage):
+                    self._invariants.requests.pages.check_page(
                         envelope.source, self._receiver(channel), group_message.message
                     )
         for group_message in envelope.messages:
@@ -102,6 +107,8 @@ class MessageChecker:
                 self._invariants.session_leases.note_call(group_message.message)
             elif isinstance(group_message.message, SubmitAppend):
                 self._invariants.requests.appends.note_attempt(envelope.source, group_message.message)
+            elif isinstance(group_message.message, ReadSelection):
+                self._invariants.requests.pages.note_request(envelope.source, group_message.message)
         return envelope
 
     def corrupt(self, channel: str, payload: bytes, drawn: float) -> bytes:
@@ -154,7 +161,9 @@ class MessageChecker:
     def _check_json(self, who: str, channel: str, payload: bytes) -> None:
         """Check a response on `chosen`, on `rejected` or on a reply channel."""
         reply = channel.removeprefix(self._reply_prefix) if channel.startswith(self._reply_prefix) else ""
-        if channel == self._rejected_channel or (reply and "reason" in msgspec.json.decode(payload)):
+        if self._invariants.requests.pages.is_read(reply):
+            self._invariants.requests.pages.check_text(who, reply, payload)
+        elif channel == self._rejected_channel or (reply and "reason" in msgspec.json.decode(payload)):
             self._invariants.requests.appends.check_rejected(who, reply, _rejected_decoder.decode(payload))
         elif channel == self._chosen_channel or reply:
             self._check_chosen_text(who, reply, payload)

@@ -21,7 +21,7 @@ class RecordedRequest(Struct):
     body: bytes = b""
     # How many slots of the log were chosen when the request ended.
     chosen_through: int = 0
-    # For "end": the first revision that did not exist yet.
+    # For "end" and a selection: the first revision that did not exist yet.
     end_revision: int = 0
     # For an append that failed with a conflict: the log's last revision.
     last_revision: int = 0

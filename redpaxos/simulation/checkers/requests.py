@@ -21,6 +21,7 @@ from redpaxos.paxos.values import Append, Entry, LogCommand
 from redpaxos.simulation.checkers.appends import AppendChecker
 from redpaxos.simulation.checkers.facts import Fail, Group, as_append
 from redpaxos.simulation.checkers.leases import LeaseChecker
+from redpaxos.simulation.checkers.pages import PageChecker
 from redpaxos.simulation.checkers.reference_replica import (
     ExecutedOperation,
     Machines,
@@ -46,6 +47,7 @@ class RequestChecker:
         self._leases = leases
         self._fail = fail
         self.appends = AppendChecker(group(LOG), fail)
+        self.pages = PageChecker(group(LOG), fail)
         # The commands that clients proposed, by group.
         self._proposed: dict[str, set[Append]] = {}
         self._request_counts: dict[tuple[str, str], _RequestCounts] = {}
@@ -140,6 +142,7 @@ class RequestChecker:
         instead of its value.
         """
         known = self._group(group).entries
+        self._group(group).reported_end = max(self._group(group).reported_end, entry.revision + 1)
         expected = known[entry.revision - 1] if 0 < entry.revision <= len(known) else None
         is_trimmed = entry.revision < self._group(group).first_revision
         may_be_trimmed = answers_id and is_trimmed and expected != entry

@@ -4,13 +4,16 @@ A client has `lane_count` *callers*, which simulate its threads. Each caller sen
 requests and their results become the history that is checked at the end of the run.
 
     propose, decide, query      a request to the log or to a decree
-    append                      a request to the log that may have a list of values, and conditions
+    append                      a request to the log that may have a list of values, streams and conditions
     members                     a request to decide on a membership; `key` is its number
     read                        a page of the log, from any node that responds
+    select                      a page of a stream, or of the log by prefix or time, from any node that responds
+    select-waiting              the same, but the node waits for an entry
+    select-confirmed            the same, from a node whose log a quorum has confirmed
     end                         the end of the log, as a quorum confirms it
     call, ask, ask-stale, watch an operation on a state machine, or a query; `key` is the state machine
     door, door-decree, door-ask a message on the JSON channel, without waiting for the response
-    door-append                 the same for an append
+    door-append, door-select    the same for an append, and for a page
     garbage                     a malformed payload
 """
 
@@ -19,6 +22,7 @@ import math
 from collections import Counter
 from collections.abc import Callable
 from functools import partial
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -38,10 +42,12 @@ from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE
 from redpaxos.paxos.groups import LOG, decree_group, members_group
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.decrees import ForgetDecrees
+from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, Selection
 from redpaxos.paxos.messages.wire import LogPage, OutcomeKind, Query, ReadLog, Submit, SubmitAppend, WireMessage
 from redpaxos.paxos.published.channels import PROPOSE
+from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.settings import CallSettings
-from redpaxos.paxos.values import Append, Command, LogCommand
+from redpaxos.paxos.values import Append, Command, LogCommand, Part
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.sessions import PendingOperation
@@ -49,12 +55,21 @@ from redpaxos.simulation.checkers.facts import as_append
 from redpaxos.simulation.checkers.invariants import Invariants, place_of
 from redpaxos.simulation.checkers.recorded_request import RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import raised_body
-from redpaxos.simulation.scenarios.plan import APPEND_VERBS, CHANNELS, CLUSTER, MACHINE_VERBS, ClientPlan, Request
+from redpaxos.simulation.scenarios.plan import (
+    APPEND_VERBS,
+    CHANNELS,
+    CLUSTER,
+    MACHINE_VERBS,
+    ClientPlan,
+    PartPlan,
+    ReadPlan,
+    Request,
+)
 from redpaxos.simulation.world.network import Network
 from redpaxos.simulation.world.world import World
 from redpaxos.transport.base import TransportError
 
-JSON_CHANNEL_VERBS = ("door", "door-decree", "door-ask", "door-append", "garbage")
+JSON_CHANNEL_VERBS = ("door", "door-decree", "door-ask", "door-append", "door-select", "garbage")
 
 _PAUSE_SECONDS = 0.05
 # The number of times that a client may send one request without pausing.
@@ -95,6 +110,8 @@ class SimulatedClient:
         self._ask_counts: Counter[tuple[str, str]] = Counter()  # By group and id.
         # The `if_last_revision` of each append that was sent with an offset.
         self._conditions: dict[tuple[Append, int], int] = {}
+        # Likewise, the `if_version` of each part.
+        self._versions: dict[tuple[Append, PartPlan], int] = {}
         # Route everything that the engine sends through `_count_and_send`.
         self._send = self.engine.connection.send
         self.engine.connection.send = self._count_and_send  # type: ignore[method-assign]
@@ -199,10 +216,11 @@ class SimulatedClient:
     def _command(self, request: Request) -> LogCommand:
         """Return the command that a request proposes. The result is meaningless for other verbs."""
         if request.verb not in APPEND_VERBS or not (
-            request.values or request.after or request.revision_offset is not None
+            request.values or request.after or request.parts or request.revision_offset is not None
         ):
             return Command(request.id, request.value)
         append = Append(request.id, request.values or (request.value,), bool(request.values), after=request.after)
+        append = replace(append, parts=tuple(self._part(append, part) for part in request.parts))
         if request.revision_offset is None:
             return append
         revision = max(0, len(self.invariants.group(LOG).entries) + request.revision_offset)
@@ -210,6 +228,38 @@ class SimulatedClient:
         return replace(
             append, if_last_revision=self._conditions.setdefault((append, request.revision_offset), revision)
         )
+
+    def _part(self, append: Append, part: PartPlan) -> Part:
+        """Return a part of this append. A retry has the condition of the first request."""
+        if part.version_offset is None:
+            return Part(part.stream, part.count)
+        version = max(0, self.invariants.group(LOG).last_version(part.stream) + part.version_offset)
+        return Part(part.stream, part.count, self._versions.setdefault((append, part), version))
+
+    def _selection(self, request: Request) -> Selection:
+        """Return what a read selects, given the current end of the log."""
+        read = request.read or ReadPlan()
+        log = self.invariants.group(LOG)
+        last = log.last_version(read.stream) if read.stream else len(log.entries)
+        position = read.position if read.position >= 0 else max(1, last + 1 + read.position)
+        since = 0
+        if read.since is not None and log.entries:
+            distance, milliseconds = read.since
+            since = max(0, log.entries[-distance:][0].time + milliseconds)
+        return Selection(position, read.limit, read.stream, read.is_backwards, read.prefix, since)
+
+    async def _select(self, request: Request) -> SelectedPage:
+        """Read a page of a selection. The message checker compares it with the log."""
+        engine = self.engine
+        await engine.leaders.require_release(STREAM_RELEASE, "a stream", request.timeout)
+        waits = request.verb == "select-waiting"
+        question = ReadSelection(next(engine.connection.numbers), self._selection(request), waits)
+        if request.verb != "select-confirmed":
+            return (await engine.reads.read_page(LOG, question, SelectedPage, request.node, request.timeout))[1]
+        page = await engine.reads.confirmed_page(question, request.node, request.timeout)
+        if not isinstance(page, SelectedPage):
+            raise NotDoneError
+        return page
 
     def _check_pauses(self, record: RecordedRequest, ask_count: int, seconds: float) -> None:
         """Check that a request was not resent at too high a rate. Each caller with the same id raises the limit."""
@@ -231,6 +281,10 @@ class SimulatedClient:
                 question = ReadLog(next(engine.connection.numbers), int(request.value), waits=bool(request.id))
                 _, page = await engine.reads.read_page(group, question, LogPage, request.node, timeout)
                 record.entries = page.entries
+            case "select" | "select-waiting" | "select-confirmed":
+                selected = await self._select(request)
+                record.entries = selected.entries
+                record.end_revision = selected.end_revision
             case "end":
                 end = await engine.reads.confirmed_page(ReadLog(0, END_SLOT), request.node, timeout)
                 if not isinstance(end, LogPage):
@@ -277,7 +331,13 @@ class SimulatedClient:
             self.invariants.requests.note_command(group_of(request), command)
         if request.verb == "door-append":
             self.invariants.requests.appends.note_published(command, reply)
-        payload = _append_payload(command, reply) if request.verb == "door-append" else _json_payload(request)
+            payload = _append_payload(command, reply)
+        elif request.verb == "door-select":
+            selection = self._selection(request)
+            self.invariants.requests.pages.note_published(reply, selection)
+            payload = _read_payload(selection, reply)
+        else:
+            payload = _json_payload(request)
         try:
             self._endpoint.publish(
                 request.key if request.verb == "garbage" else CHANNELS.json_channel(PROPOSE), payload
@@ -305,8 +365,30 @@ def _append_payload(command: LogCommand, reply: str) -> bytes:
     append = as_append(command)
     fields = [b'"values": [%b]' % b", ".join(append.values) if append.is_batch else b'"value": %b' % append.values[0]]
     optional = {"id": append.id, "reply": reply, "if_last_revision": append.if_last_revision, "after": append.after}
+    if len(append.parts) == 1:
+        optional |= {"stream": append.parts[0].stream, "if_version": append.parts[0].if_version}
+    elif append.parts:
+        values = map(json.loads, append.values)
+        parts = [
+            {"stream": part.stream, "values": list(islice(values, part.count)), "if_version": part.if_version}
+            for part in append.parts
+        ]
+        fields = [b'"appends": %b' % json.dumps(parts).encode()]
     fields += [f'"{name}": {json.dumps(value)}'.encode() for name, value in optional.items() if value not in ("", None)]
     return b"{%b}" % b", ".join(fields)
+
+
+def _read_payload(selection: Selection, reply: str) -> bytes:
+    """Return the JSON text of a read, without the fields that it does not use."""
+    optional = {
+        "limit": selection.limit,
+        "stream": selection.stream,
+        "backwards": selection.is_backwards,
+        "prefix": selection.prefix,
+        "since": selection.since,
+    }
+    used = {name: value for name, value in optional.items() if value}
+    return json.dumps({"read": selection.position, "reply": reply, **used}).encode()
 
 
 def _json_payload(request: Request) -> bytes:

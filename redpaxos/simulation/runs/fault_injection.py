@@ -32,6 +32,7 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     RETIRED,
     SECOND_BOOTSTRAP,
     SNAPSHOT_LOST,
+    WALL_CLOCK_SET,
     Pair,
     cut_links,
 )
@@ -90,6 +91,7 @@ class Nemesis:
             "fast clock": self._drift,
             "slow clock": self._drift,
             "clock jump": self._jump,
+            WALL_CLOCK_SET: self._set_wall_clock,
             "slow disk": self._slow_disk,
             "restart loop": self._restart_again_and_again,
             "old copy": partial(self._lose_disks, SimulatedNode.restore_stale_copies),
@@ -235,6 +237,10 @@ class Nemesis:
     def _jump(self, fault: Fault) -> None:
         for node in self._strike(fault):
             node.clock.jump(fault.amount)
+
+    def _set_wall_clock(self, fault: Fault) -> None:
+        for node in self._strike(fault):
+            node.clock.wall_offset_seconds += fault.amount
 
     def _slow_disk(self, fault: Fault) -> None:
         for node in self._strike(fault):

@@ -10,15 +10,18 @@ must make progress within a bounded virtual time. A client called the *prober* s
 
 from collections import Counter
 from collections.abc import Callable
+from contextlib import suppress
 
 from msgspec import Struct
 
+from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.system import HAS_DISK_STORES
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, encode
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.simulation.checkers.durability import DurabilityChecker
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.histories import judge
@@ -27,6 +30,7 @@ from redpaxos.simulation.checkers.message_checker import MessageChecker
 from redpaxos.simulation.checkers.recorded_request import RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import Machines
 from redpaxos.simulation.checkers.runners import RunnerChecker
+from redpaxos.simulation.checkers.streams import STREAMS, wrong_ends
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.clients.membership_change import MembershipChanger
 from redpaxos.simulation.runs.copies import Copies
@@ -213,12 +217,23 @@ class Simulation:
             self.invariants.fail(
                 "progress", f"the core made no progress within {self.plan.calm_seconds} s: {self._missing_progress()}"
             )
+        if must_progress:
+            self._check_ends()
         if must_progress and self.plan.counts_copies:
             self._durability.read_entries()
         if must_progress and any(fault.kind in LATENT for fault in self.plan.faults):
             self._damage.settle(self._until)
         self._until(self.world.now + _FINAL_SECONDS, is_over=lambda: False)
         return recovery_seconds
+
+    def _check_ends(self) -> None:
+        """Check the last versions and the last time on each replica of the core, which has caught up."""
+        for node in (self.nodes[name] for name in self.plan.core):
+            store = node.stores.get("log")
+            # A damaged last row cannot be read until it is repaired.
+            with suppress(StorageError, DamagedValueError):
+                if node.is_up and store is not None and (problem := wrong_ends(self.invariants.group(LOG), store)):
+                    self.invariants.fail(STREAMS, f"on {node.name}, {problem}")
 
     def _begin(self) -> None:
         """Prepare the stores as the plan says, schedule the faults, and start all nodes and clients."""

@@ -34,6 +34,9 @@ ROW_REPAIRED = "row repaired"
 KEY_FOUND = "flipped key found"
 STOPPED_BY_DAMAGE = "node stopped by damage"
 
+WALL_CLOCK_SET = "wall clock set"
+"""A node's wall clock moves by `amount` seconds. Its timers and its monotonic clock are unaffected."""
+
 SNAPSHOT_LOST = "snapshot lost"
 """The loss of a replica's snapshot, when the log may be truncated."""
 
@@ -98,6 +101,7 @@ FAULTS = {
     "fast clock": "the clock and timers of a node are too fast",
     "slow clock": "the clock and timers of a node are too slow",
     "clock jump": "the clock of a node jumps forward or back",
+    WALL_CLOCK_SET: "the wall clock of a node, which gives entries their time, is set forward or back",
     "power cut while sending": "a node loses power between two messages that it sends in one cycle",
     # ---- disks
     BEFORE: "a node loses power just before a write",

@@ -99,6 +99,28 @@ class Fault(Struct, frozen=True):
     amount: float = 0.0
 
 
+class PartPlan(Struct, frozen=True):
+    """The stream of the next `count` values of an append."""
+
+    stream: str
+    count: int = 1
+    # `if_version`, relative to the stream's last version when such a request is first sent; None for no condition.
+    version_offset: int | None = None
+
+
+class ReadPlan(Struct, frozen=True):
+    """Which entries a read selects: those of a stream, or else those of the log with a prefix and since a time."""
+
+    stream: str = ""
+    # The first version or revision, or 0 for the default. -1 is the last one when the request is sent, and so on.
+    position: int = 0
+    limit: int = 0
+    is_backwards: bool = False
+    prefix: str = ""
+    # An entry, counted back from the end of the log, and the milliseconds to add to its time; None for any time.
+    since: tuple[int, int] | None = None
+
+
 class Request(Struct, frozen=True):
     """One request of a client.
 
@@ -115,14 +137,18 @@ class Request(Struct, frozen=True):
     until_done: bool = False
     # The only node to read from, or empty for any node that answers.
     node: str = ""
-    # The remaining fields are for appends. A list of values, in place of `value`.
+    # The next fields are for appends. A list of values, in place of `value`.
     values: tuple[bytes, ...] = ()
     # `if_last_revision`, relative to the log's last revision when such a request is first sent; None for no condition.
     revision_offset: int | None = None
     # An id that must be in the log already.
     after: str = ""
-    # Whether a published append names a reply channel.
+    # Whether a published request names a reply channel.
     wants_reply: bool = False
+    # The streams of the values, in order.
+    parts: tuple[PartPlan, ...] = ()
+    # What a request selects if its verb contains "select".
+    read: ReadPlan | None = None
 
 
 class ClientPlan(Struct, frozen=True):

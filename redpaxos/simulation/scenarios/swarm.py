@@ -41,6 +41,7 @@ from redpaxos.simulation.scenarios.targeted.sequential import (
     sequential,
     with_general_paths,
 )
+from redpaxos.simulation.scenarios.targeted.streams import with_streams
 from redpaxos.simulation.scenarios.targeted.upgrades import with_releases
 from redpaxos.simulation.scenarios.workloads import draw_clients, with_fresh_values
 
@@ -77,6 +78,7 @@ _ADDITIONS = (
     with_quotas,
     with_appends,
     with_damage,
+    with_streams,
 )
 
 

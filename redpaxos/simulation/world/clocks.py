@@ -15,6 +15,8 @@ class NodeClock:
         # The reading when the rate was last set, and the virtual time of that moment.
         self._base_seconds = 0.0
         self._base_time = 0.0
+        # How far the wall clock is ahead of this clock's reading.
+        self.wall_offset_seconds = 0.0
 
     @property
     def rate(self) -> float:
@@ -37,7 +39,7 @@ class NodeClock:
 
     def unix_milliseconds(self) -> int:
         """Return the reading as a wall clock shows it."""
-        return _START_UNIX_MILLISECONDS + self.milliseconds()
+        return _START_UNIX_MILLISECONDS + self.milliseconds() + int(self.wall_offset_seconds * 1000)
 
     def _seconds(self) -> float:
         return self._base_seconds + (self._world.now - self._base_time) / self._rate

@@ -11,6 +11,7 @@ sequential         one caller, whose operations take the fast paths, while membe
 networks           several Redis servers, which fail one by one, and links that stay slow
 upgrades           nodes of two releases, and upgrades
 appends            conditional, batched and ordered appends
+streams            appends to streams, reads of streams, prefixes and times, and wrong wall clocks
 damage             lost page writes, and bits that flip unnoticed in rows and keys
 layouts            separate and mixed roles, stores in memory, and replaced proposers and learners
 forgetting         truncated and trimmed logs, ids that expire, forgotten decrees
