@@ -142,11 +142,11 @@ class Appender:
         entries = entries_at(self._group, revision, store_reader)
         return entries if revision >= horizon.first_revision else _recognized(entries, command)
 
-    def remember(self, slot: int, entries: tuple[Entry, ...], notes: bytes) -> None:
-        """Record the ids, versions and time of a slot's entries, which another replica has assigned."""
+    def remember(self, slot: int, entries: tuple[Entry, ...], notes: bytes, last_time: int = 0) -> None:
+        """Record the ids, versions and last time of a slot's entries, which another replica has assigned."""
         self._note_heads(slot, decode_notes(notes).runs)
+        self.last_time = max(self.last_time, last_time)
         for index, entry in enumerate(entries):
-            self.last_time = max(self.last_time, entry.time)
             if entry.id:
                 self.unwritten[entry.id] = entries[index : index + (entry.count or 1)]
 

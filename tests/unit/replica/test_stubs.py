@@ -15,7 +15,7 @@ from redpaxos.paxos.scrub.repair import Repair
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.tombstones import is_stub
-from redpaxos.paxos.values import Batch, Command, Trim
+from redpaxos.paxos.values import Append, Batch, Command, Trim
 from tests.unit.node_context import FIRST, keep
 from tests.unit.replica.test_purge import rows
 from tests.unit.requests.test_retention import Node
@@ -92,6 +92,35 @@ def test_a_new_node_continues_the_versions_and_the_time_of_a_log_without_entries
         ("a", 3, NOON),
         ("b", 2, NOON),
     ]
+
+
+def next_time_on(node, clock):
+    """Return the time that the node gives to an entry from a leader with this clock."""
+    revision = node.replica.next_revision
+    node.receive(Decided(FIRST, node.replica.next_slot, encode_batch(FIRST, (PLAIN,), 0, clock)))
+    (entry,) = entries_of(node, revision)
+    return entry.time
+
+
+def test_a_new_node_continues_the_time_of_restored_entries_and_not_the_time_of_their_restore():
+    leader, new = StreamLeader(page_bytes=1), Node()
+    leader.write(Append("", (b"0",), time=0))
+    leader.write(replace(to("a", 1), time=NOON - 9000), replace(to("b", 1), time=NOON - 8000))
+    trim_all(leader)
+    catch_up(new, leader)
+    new.restart()
+    assert next_time_on(new, NOON - 5000) == NOON - 5000
+
+
+def test_a_new_node_continues_the_time_of_a_slot_whose_ids_its_peer_has_dropped(monkeypatch):
+    leader, new = StreamLeader(page_bytes=1), Node()
+    leader.store.write([Truncated(LOG, leader.replica.next_slot)], sync=True)
+    leader.write(to("a", 1, id="1"), to("a", 1, if_version=0, id="refused"))
+    leader.write(Trim(2, 2))
+    monkeypatch.setattr(leader.store, "revision_of", lambda *_: 0)
+    catch_up(new, leader)
+    new.restart()
+    assert next_time_on(new, NOON - 5000) == NOON
 
 
 def test_a_new_node_derives_no_version_before_it_has_passed_the_slot_that_superseded_a_removed_one():
