@@ -118,28 +118,35 @@ class PageReader:
     def _read_stream(self, number: int) -> SelectedPage:
         selection = self._selection
         last = self._store_reader.last_version(selection.stream)
-        first = 1
-        if self._first_revision > 1:
-            # Revisions increase with versions, and a version whose revision the store has dropped gives 0.
-            first += bisect_left(range(1, last + 1), self._first_revision, key=self._revision_of)
+        first = self._first_kept(1, last)
         if selection.is_backwards:
             versions = range(min(selection.position or last, last), first - 1, -1)
         else:
             versions = range(selection.position or first, last + 1)
+        # An unfinished restore has not trimmed the log yet, and may have skipped versions between those that it has.
+        if versions and not self._revision_of(versions.start):
+            first = self._first_kept(versions.start, last)
         is_trimmed = selection.position > 0 and versions.start in range(1, first)
-        while versions and not is_trimmed and not self._is_full:
-            versions = versions[self._add_from_slot(versions[: self._limit_count - len(self._entries)]) :]
+        while versions and not is_trimmed and not self._is_full and (revision := self._revision_of(versions.start)):
+            versions = versions[self._add_from_slot(revision, versions[: self._limit_count - len(self._entries)]) :]
         next_version = versions.start if versions and not is_trimmed else 0
         revisions = self._first_revision, self._end_revision
         return SelectedPage(number, tuple(self._entries), *revisions, next_version, first, last, is_trimmed)
 
+    def _first_kept(self, version: int, last: int) -> int:
+        """Return this version if the store has its entry, or else the end of the trimmed versions around it."""
+        if self._revision_of(version) >= self._first_revision:
+            return version
+        # Revisions increase with versions, and a version whose revision the store has dropped gives 0.
+        return version + bisect_left(range(version, last + 1), self._first_revision, key=self._revision_of)
+
     def _revision_of(self, version: int) -> int:
         return self._store_reader.revision_of_version(self._selection.stream, version)
 
-    def _add_from_slot(self, versions: range) -> int:
-        """Add the first of these versions, and those after it that share its slot. Return how many that are."""
+    def _add_from_slot(self, revision: int, versions: range) -> int:
+        """Add the first of these versions, which has this revision, and the others in its slot. Return their number."""
         stream = self._selection.stream
-        slot = self._slot_of(self._revision_of(versions.start))
+        slot = self._slot_of(revision)
         runs = [run for run in decode_notes(slot.notes).runs if run.stream == stream]
         entries = [entry for entry in entries_in_runs(slot, runs) if entry.version in versions][:: versions.step]
         if not entries or entries[0].version != versions.start:

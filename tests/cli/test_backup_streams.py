@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
-from redpaxos import OutcomeUnknownError
+from redpaxos import Client, OutcomeUnknownError
 from redpaxos.admin.backup import restore
 from redpaxos.admin.backup.file import SPARSE_FORMAT, BackupFile, EntryRecord, StreamRecord
 from redpaxos.admin.backup.log import RestoredLog
@@ -202,3 +202,17 @@ def test_a_backup_has_the_versions_of_its_moment_although_they_are_superseded_an
         assert code == 0, said
         assert [last_version(cluster, name) for name in (*names, "new")] == [1] * 20 + [0]
         assert client.propose("next", timeout=20).revision == 21
+
+
+def test_a_stream_can_be_read_before_a_restore_has_trimmed_the_log(saved, redis_server, tmp_path):
+    directory, _, _ = saved
+    trim = Client.trim
+
+    def read_and_trim(client, *args, **kwargs):
+        assert answer_to(cluster, read=1, stream="closed")["first_version"] == 3
+        return trim(client, *args, **kwargs)
+
+    with running(redis_server, tmp_path / f"early-{directory.name}") as (cluster, _):
+        with patch.object(Client, "trim", read_and_trim):
+            code, said = run(cluster, f"restore {directory / 'online'} --timeout 20")
+        assert code == 0, said

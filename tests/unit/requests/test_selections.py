@@ -102,11 +102,35 @@ def test_since_starts_at_the_first_entry_at_or_after_a_time(leader):
     assert revisions(read(leader, 0, 1, since=1)) == [5]
 
 
-@pytest.mark.parametrize("revision", [0, 10])
-def test_a_wrong_position_in_the_index_stops_the_node(leader, monkeypatch, revision):
-    monkeypatch.setattr(leader.store, "revision_of_version", lambda *_: revision)
+def test_a_wrong_position_in_the_index_stops_the_node(leader, monkeypatch):
+    monkeypatch.setattr(leader.store, "revision_of_version", lambda *_: 10)
     with pytest.raises(InvariantViolation):
         read(leader, 1, 1, "a")
+
+
+def test_a_missing_slot_stops_the_node(leader, monkeypatch):
+    monkeypatch.setattr(leader.store, "learned_at_revision", lambda *_: None)
+    with pytest.raises(InvariantViolation):
+        read(leader, 1, 1, "a")
+
+
+@pytest.mark.parametrize("is_backwards", [False, True])
+@pytest.mark.parametrize("kept", [(3,), (1, 2, 6, 7), (2, 4, 5, 9)])
+def test_the_versions_that_an_unfinished_restore_has_skipped_count_as_trimmed(kept, is_backwards):
+    leader = StreamLeader()
+    for version in kept:
+        leader.write(Append("", (b"0",), parts=(Part("a", 1, version=version),)))
+    step = -1 if is_backwards else 1
+    for start in range(1, kept[-1] + 1):
+        page = read(leader, start, 0, "a", is_backwards)
+        versions = [entry.version for entry in page.entries]
+        assert versions == list(range(start, start + step * len(versions), step))
+        if page.is_trimmed:
+            assert (versions, page.first_version > start, page.first_version in kept) == ([], True, True)
+        else:
+            end = page.first_version if is_backwards else page.last_version
+            assert page.next_position == (0 if versions[-1] == end else versions[-1] + step)
+    assert read(leader, 0, 0, "a", is_backwards).entries
 
 
 def test_a_published_read_of_a_stream_has_versions_in_place_of_revisions():
