@@ -14,6 +14,7 @@ from msgspec import NODEFAULT, Struct
 from msgspec.structs import force_setattr
 
 from redpaxos.paxos.machines.classes.bytecode import assigned_names
+from redpaxos.paxos.machines.classes.copy_hooks import add_copy_hooks
 from redpaxos.paxos.machines.classes.values import (
     STORABLE,
     attributes_of,
@@ -90,6 +91,8 @@ def build_record(
     for name in lacking:
         if not hasattr(record, name):
             raise TypeError(f"the stored record lacks the attribute {name!r}, which has no default")
+    if undeclared:
+        add_copy_hooks(kind)
     if undeclared or unstored:
         unknown[id(record)] = Mismatch(record, undeclared, sorted(set(unstored)))
     return record

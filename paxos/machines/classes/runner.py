@@ -136,7 +136,7 @@ class _LiveObject:
         self._tables = tables
         self._constants = blueprint.constants
         self.shared = Shared()
-        self._copies = CopyWatch(self.shared.unknown)
+        self._copies = CopyWatch(type(self.instance), self.shared.unknown)
         self._fields = {name: LiveField(name, codec, self.shared) for name, codec in blueprint.codecs.items()}
         for name, first in blueprint.first_tables.items():
             is_stored = tables.get(name) and name not in self._constants.certain
