@@ -61,6 +61,7 @@ class LearnerCycle(Cycle):
     def stop(self) -> None:
         """Save a final snapshot if that is quick, so that the next start has less to replay."""
         try:
+            self._log_overrides()
             # Without roles, the actor never started. A restart in this process keeps the state in memory instead.
             if self._log.roles and not self._wiring.host.will_restart():
                 with contextlib.suppress(StorageError, DamagedStateError):
@@ -93,6 +94,8 @@ class LearnerCycle(Cycle):
 
     def report(self) -> dict[str, Any]:
         """Return the base report, plus how far the log has been learned and executed."""
+        # The node requests a report regularly, so these warnings need no check in each event loop iteration.
+        self._log_overrides()
         learner = self._log.role(CatchingUpLearner)
         replica = self._log.role(Replica)
         return super().report() | {
@@ -161,6 +164,12 @@ class LearnerCycle(Cycle):
         if quota.is_rejecting:
             report["quota_rejecting"] = True
         return report
+
+    def _log_overrides(self) -> None:
+        """Log the constants of replicated classes whose stored values were found to override the code."""
+        for role in self._log.roles:
+            for line in role.take_overrides() if isinstance(role, ClassHandler) else ():
+                self._wiring.host.warn("class_constant_stored", f"node {self._node}: {line}")
 
     def _class_report(self) -> dict[str, dict[str, str]]:
         """Return the problems of replicated classes, and their warnings if there are any."""

@@ -42,13 +42,16 @@ or attrs object in a field.
 - A new item of a `NamedTuple` or an `array_like` Struct gets its default. After a rollback, values that have it are
   unreadable.
 - An immutable `Final` literal always takes its value from the current code. Other `Final` or upper-case literals follow
-  the code until a method changes them. Literals may use operators, comprehensions, pure built-ins, `math`, `Decimal`,
-  dates, enums, rows without `__post_init__`, and names of other literals, including imported ones. Any other value is
-  stored. Without the source file, only None, booleans, enum members, integers below 100,000 and sequences or sets of
-  these count as literals.
+  the code until they are stored, which happens when a method changes them. Literals may use operators, comprehensions,
+  pure built-ins, `math`, constants of the standard library, `Decimal`, `Fraction`, `Path` without its file operations,
+  dates, enums, rows without `__post_init__`, and names of other literals, including imported ones. A condition that
+  selects among literals may also read `os.environ`, `sys`, `platform` and the host name. Any other value is stored, and
+  so is a field annotated as `Annotated[..., "stored"]`. Without the source file, only None, booleans, enum members,
+  integers below 100,000 and sequences or sets of these count as literals.
+- A `Fraction` or a `Path` cannot be stored, so a field of these types must be a `Final` or upper-case literal.
 - A row may have stored attributes that the current code does not declare. They are kept in a copy made by `replace()`,
-  `evolve()`, `copy()` or `deepcopy()`. While such attributes are stored, calls run under `sys.setprofile()`, which is
-  slower, and `msgspec.structs.replace` is rebound to an equivalent Python function.
+  `evolve()`, `copy()` or `deepcopy()`. To see those copies, the node wraps the constructor and the copy methods of that
+  row's class. For a Struct, it rebinds `msgspec.structs.replace` to an equivalent Python function.
 - In a field that is a dict, list or set, an unreadable row does not affect the other rows. In any other field, it makes
   the whole field unreadable. A field whose rows are all unreadable is also unreadable as a whole.
 - A node that cannot import the class, or refuses it, starts only if the node has already stored changes made by the

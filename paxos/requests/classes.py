@@ -33,6 +33,7 @@ from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending_local
 from redpaxos.paxos.hooks import Flushing
+from redpaxos.paxos.machines.classes.constants import describe_override
 from redpaxos.paxos.machines.classes.runner import Runner, RunnerJob
 from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.raised import Raised
@@ -110,6 +111,8 @@ class ClassQueue:
         self._needs_trial = False
         # Until this time on the node's clock, the calls of a broken class wait for another leader.
         self.transfer_deadline = 0
+        # How many of the runner's overridden constants take_overrides() has returned.
+        self._override_count = 0
 
     def try_loading(self) -> bool:
         """Return whether `is_broken` is up to date. If it is not, schedule a job that tries to load the state."""
@@ -148,6 +151,12 @@ class ClassQueue:
     def warning(self) -> str:
         """A warning about attributes that calls changed on this node but did not store, or an empty string."""
         return "; ".join(self._runner.warnings)
+
+    def take_overrides(self) -> list[str]:
+        """Return a warning for each newly found constant whose stored value overrides the code."""
+        names = self._runner.overridden[self._override_count :]
+        self._override_count += len(names)
+        return [f"in its class {self._name!r}, {describe_override(name)}" for name in names]
 
     @property
     def _busy_milliseconds(self) -> int:
@@ -361,6 +370,10 @@ class ClassHandler(Flushing):
     def warnings(self) -> dict[str, str]:
         """Return the warnings about unstored attributes, keyed by machine name."""
         return {name: warning for name, queue in self.queues.items() if (warning := queue.warning)}
+
+    def take_overrides(self) -> list[str]:
+        """Return the warnings about constants whose stored values override the code. Each is returned only once."""
+        return [line for queue in self.queues.values() for line in queue.take_overrides()]
 
     def early_warnings(self) -> dict[str, str]:
         """Return the problem descriptions for operators, keyed by machine name."""

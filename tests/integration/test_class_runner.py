@@ -203,3 +203,33 @@ def test_a_change_that_is_not_stored_is_reported_to_the_caller_and_in_the_status
             return any(one.kind == "class_change_unstored" and "'FEES'" in one.text for one in warnings)
 
         eventually(is_named)
+
+
+def test_a_stored_value_that_overrides_a_constant_is_logged_once(caplog):
+    def make():
+        # Each node draws its own salt, as separate processes do.
+        class Passwords:
+            SALT: str = f"secret {SystemRandom().random()}"
+
+            def salt(self) -> str:
+                return self.SALT
+
+        return Passwords()
+
+    def lines():
+        return [one.getMessage() for one in caplog.records if getattr(one, "event", "") == "class_constant_stored"]
+
+    with LocalCluster("memory", machines={"passwords": make}) as cluster:
+        client = cluster.connect(timeout=DEADLINE_SECONDS)
+        passwords = client.machine("passwords").proxy(type(make()))
+        salt = passwords.salt()
+        assert lines() == []
+        cluster.stop(cluster.leader())
+        assert [passwords.salt(), passwords.salt()] == [salt, salt]
+        eventually(lines)
+    # Each of the two other nodes may have loaded the state.
+    assert len(lines()) == len(set(lines()))
+    line = lines()[0]
+    assert "'passwords'" in line
+    assert "'SALT'" in line
+    assert "secret" not in line

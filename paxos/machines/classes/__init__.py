@@ -17,10 +17,14 @@ plain       decodes a value part by part, so that no hook runs and no attribute 
 records     builds a dataclass or a Struct without calling its constructor
 mismatches  rejects a read that depends on an attribute that is not stored yet
 copies      preserves another version's attributes when a record is copied
+copy_hooks  reports when a record is copied
 unreadable  the placeholder for a value that this version cannot load
-body        the constants and unannotated objects in a class body
+body        the fields and unannotated objects in a class body
+constants   decides which fields take their value from the code
 repeats     distinguishes a memo table from a lost write, by repeating the call
 literals    distinguishes a literal constant from a computed value
+pure        the functions and standard constants that a literal may use
+statements  finds the statements that may assign a variable
 bytecode    finds the names that a method references and assigns
 lookups     determines whether a method only reads from a table
 cached      detects changes to a cached property of a row

@@ -1,4 +1,4 @@
-"""Handles the attributes of a class body that are not replicated state: constants and unannotated objects."""
+"""Finds the fields in a class body, and detects changes to its other attributes, which are not replicated."""
 
 import sys
 from array import array
@@ -7,12 +7,14 @@ from collections.abc import Callable, Container, Iterator
 from contextlib import suppress
 from copy import copy
 from enum import Enum
+from fractions import Fraction
 from functools import cached_property, partial
 from inspect import getattr_static
 from io import BytesIO, StringIO
+from pathlib import PurePath
 from typing import Any, ClassVar, Final, NamedTuple, get_args, get_origin, get_type_hints
 
-from redpaxos.paxos.machines.classes.bytecode import assigned_names, class_attribute_names, code_of_call, written_names
+from redpaxos.paxos.machines.classes.bytecode import class_attribute_names, code_of_call, written_names
 from redpaxos.paxos.machines.classes.cached import WatchedProperty
 from redpaxos.paxos.machines.classes.literals import is_literal
 from redpaxos.paxos.machines.classes.lookups import Lookups
@@ -50,32 +52,14 @@ def field_hints(kind: type) -> dict[str, Any]:
     return {
         name: Final[Any] if hint is Final else hint
         for name, hint in hints.items()
-        if ClassVar not in (hint, get_origin(hint))
+        if ClassVar not in (hint, get_origin(hint)) and not _is_unstorable_constant(kind, name, hint)
     }
 
 
-class Constants:
-    """The fields that are `Final` or upper-case, are initialized with a literal, and are never assigned by a method."""
-
-    def __init__(self, instance: object) -> None:
-        kind: type = type(instance)
-        hints = field_hints(kind)
-        final = {name for name, hint in hints.items() if get_origin(hint) is Final}
-        named = {name for name in hints if name in final or name.isupper()}
-        # A value set by `__init__` is state.
-        named = {name for name in named if getattr(kind, name, ...) == getattr(instance, name)}
-        # So is a computed value, such as a random salt, which would differ in the next process.
-        named = {name for name in named if is_literal(kind, name)}
-        assigned = (assigned_names(kind, method) for method in dir(kind) if named and not method.startswith("_"))
-        # These take their value from the code until a call mutates them: `rows: Final[dict] = {}` turns out to be
-        # state.
-        self.presumed = named.difference(*assigned)
-        # These always take their value from the code, regardless of what is stored.
-        self.certain = {
-            name
-            for name in self.presumed & final
-            if not any(is_mutable(part.__class__) for part in parts_of(getattr(instance, name)))
-        }
+def _is_unstorable_constant(kind: type, name: str, hint: Any) -> bool:
+    """Return whether an attribute is a literal fraction or path. No field can hold one, so it is a `ClassVar`."""
+    is_constant = name.isupper() or Final in (hint, get_origin(hint))
+    return is_constant and isinstance(getattr(kind, name, None), Fraction | PurePath) and is_literal(kind, name)
 
 
 class BodyChange(NamedTuple):

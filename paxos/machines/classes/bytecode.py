@@ -9,7 +9,7 @@ from itertools import pairwise
 from types import CodeType, FunctionType
 
 _WRITING_OPERATIONS = {"STORE_ATTR", "STORE_SUBSCR", "STORE_SLICE", "DELETE_ATTR", "DELETE_SUBSCR"}
-_WRITING_METHODS = {
+WRITING_METHODS = {
     *("add", "append", "appendleft", "extend", "extendleft", "insert", "put", "setdefault", "update"),
     *("clear", "difference_update", "discard", "intersection_update", "pop", "popitem", "popleft", "remove"),
     *("move_to_end", "reverse", "rotate", "sort", "subtract", "symmetric_difference_update"),
@@ -50,7 +50,7 @@ def written_names(code: CodeType) -> frozenset[str]:
     steps = with_expressions(code)
     written: set[str] = set()
     for (_, source), (step, names) in reversed(list(pairwise(steps))):
-        if step.opname in _WRITING_OPERATIONS or _WRITING_METHODS.intersection(_names_in(step)):
+        if step.opname in _WRITING_OPERATIONS or WRITING_METHODS.intersection(_names_in(step)):
             written.update(names)
         elif written.intersection(_names_in(step)[: step.opname.count("STORE_")]):
             # Python 3.13 fuses a store with the next store or load, and then the instruction has two names.

@@ -14,7 +14,7 @@ from typing import cast
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.classes.body import BodyChange, BodyWatch, Constants, field_hints
+from redpaxos.paxos.machines.classes.body import BodyChange, BodyWatch, field_hints
 from redpaxos.paxos.machines.classes.cached import USES, CacheUse
 from redpaxos.paxos.machines.classes.changes import (
     CHANGE_BYTES,
@@ -25,6 +25,7 @@ from redpaxos.paxos.machines.classes.changes import (
     decode_edits,
     next_version,
 )
+from redpaxos.paxos.machines.classes.constants import Constants
 from redpaxos.paxos.machines.classes.copies import CopyWatch
 from redpaxos.paxos.machines.classes.exact import ValueCodec
 from redpaxos.paxos.machines.classes.exceptions import details_of
@@ -146,6 +147,17 @@ class _LiveObject:
             except BaseException as error:
                 raise FieldError(name, f"cannot be loaded ({Raised.of(error)})") from None
         self._set_fields()
+        # The constants whose stored values differ from those in the code.
+        self.overridden = [name for name in sorted(self._constants.overridable) if self._is_overridden(name, blueprint)]
+
+    def _is_overridden(self, name: str, blueprint: Blueprint) -> bool:
+        field = self._fields[name]
+        if list(field.table.items()) == list(blueprint.first_tables[name].items()):
+            return False
+        # Equal values may have different encodings, such as a set in another process. Comparing may run user code.
+        with suppress(BaseException):
+            return not is_same(field.value, getattr(blueprint.instance, name))
+        return True
 
     def follow(self, edit: Edit) -> bool:
         """Apply another node's edit to its table and the object. Return False if the object must be rebuilt."""
@@ -292,6 +304,8 @@ class Runner:
         self.method = ""
         # For each tolerated change to a class attribute, why it is not stored. Other threads may read this.
         self.warnings: tuple[str, ...] = ()
+        # The constants that were loaded with another value than the code has, in order. Other threads may read this.
+        self.overridden: tuple[str, ...] = ()
         # The methods known to use a table for memoization, each with the class and name of that table.
         self._memo_uses: set[tuple[str, tuple[type, str]]] = set()
 
@@ -366,6 +380,7 @@ class Runner:
         if self._live is None and not self._why_unloaded:
             try:
                 self._live = _LiveObject(self._blueprint, self._tables)
+                self.overridden = tuple(dict.fromkeys([*self.overridden, *self._live.overridden]))
             except FieldError as error:
                 self._why_unloaded = f"{_MISMATCH_PREFIX}{error}"
         return self._live
