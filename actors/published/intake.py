@@ -59,7 +59,7 @@ class JsonIntake:
         self._next_sample_milliseconds = 0
 
     def subscribe(self) -> None:
-        """Subscribe to the channel, on a dedicated connection if the transport has one."""
+        """Subscribe to the channel, as a bulk channel if the transport supports that."""
         wiring = self._wiring
         wiring.mailbox.side_queues[self._channel] = self._queue.put
         if wiring.subscribe_bulk is None:

@@ -4,8 +4,10 @@ import threading
 
 import pytest
 
+from redpaxos.admin.doctor import examine
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.transport.open import open_transport
+from redpaxos.transport.redis.urls import find_addresses
 from tests.integration.cluster import Cluster, eventually
 from tests.proxy import Proxy
 from tests.servers import RedisServer
@@ -30,21 +32,25 @@ def test_a_cluster_without_patterns_survives_its_leader_and_says_once_what_it_la
         ]
 
 
-@pytest.mark.parametrize(("limit", "node_count"), [(1000, 5), (50, 4)])
-def test_a_node_holds_five_connections_or_four_on_a_small_server(server, tmp_path, limit, node_count):
+@pytest.mark.parametrize("rights", ["+@all", "+client|reply +publish +subscribe +psubscribe"])
+def test_a_node_holds_the_four_connections_that_doctor_counts(server, tmp_path, rights):
     def count():
         return server.cli("INFO", "clients")["connected_clients"] - 1
 
-    server.cli("CONFIG", "SET", "maxclients", limit)
+    (finding,) = [each for each in examine(find_addresses(server.url)[0], "", "") if each.check == "connections"]
+    assert "three nodes need 12, and each client 2" in finding.text
+    server.cli("ACL", "SETUSER", "n1", "on", ">secret", "allchannels", *rights.split())
+    url = server.url.replace("://", "://n1:secret@")
     config = NodeConfig("n1", "test", ("n1",))
-    with Node(config, lambda: open_transport(server.url), disk_stores(tmp_path, config)) as node:
+    with Node(config, lambda: open_transport(url), disk_stores(tmp_path, config)) as node:
         eventually(lambda: node.is_ready)
         client = node._borrow_client()  # noqa: SLF001 - the monitor would take five seconds to.
         eventually(lambda: len(list(client.reports())) == 2)
-        eventually(lambda: count() == node_count)
+        eventually(lambda: count() == 4)
         with node.connect():
-            eventually(lambda: count() == node_count + 2)
+            eventually(lambda: count() == 6)
     eventually(lambda: count() == 0)
+    assert server.cli("ACL", "LOG") == []
 
 
 @pytest.mark.prove

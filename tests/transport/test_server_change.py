@@ -5,6 +5,7 @@ import re
 import pytest
 import redis
 
+from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.redis import contact, dialer, heartbeat
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.threaded import ThreadedTransport
@@ -12,6 +13,8 @@ from tests.servers import RedisServer
 from tests.transport.inbox import Inbox, wait_until
 
 pytestmark = pytest.mark.server
+
+RIGHTS = ("on", ">pw", "allchannels", "-@all", "+publish", "+subscribe", "+client|reply")
 
 
 @pytest.fixture(autouse=True)
@@ -38,6 +41,10 @@ class Address:
         """Leave the connections to the former server open, as a planned failover does."""
         self._path.unlink()
         self._path.symlink_to(server.path)
+
+
+def command_stats(client, command):
+    return client.info("commandstats")[f"cmdstat_{command}"]
 
 
 def check_count(server):
@@ -98,16 +105,37 @@ def test_a_full_server_is_asked_for_no_further_connection_until_it_becomes_a_rep
         wait_until(lambda: transport.stats().reconnects == 1, "it follows")
 
 
-def test_a_server_that_refuses_info_and_patterns_is_asked_once_and_still_checked(server, connect, monkeypatch):
+@pytest.mark.parametrize(("user", "denied_count"), [("default", 1), ("node", 0)])
+def test_a_server_that_refuses_info_and_patterns_is_asked_at_most_once_and_still_checked(
+    connect, monkeypatch, *, user, denied_count
+):
     check_often(monkeypatch)
-    server.cli("ACL", "SETUSER", "node", "on", ">pw", "allchannels", "-@all", "+publish", "+subscribe", "+client|reply")
     monkeypatch.setattr(contact, "_warned", {})
-    transport = connect(server.url.replace("://", "://node:pw@"))
-    transport.subscribe("redpaxos:{c.0}:n1:from:*", Inbox().deliver)
-    seen = check_count(server)
-    wait_until(lambda: check_count(server) > seen + 1, "it checks twice")
-    assert server.cli("INFO", "commandstats")["cmdstat_info"]["rejected_calls"] == 1
-    assert transport.stats().reconnects == 0
+    with RedisServer() as server, redis.Redis.from_url(server.unix_url, single_connection_client=True) as admin:
+        admin.execute_command("ACL", "SETUSER", "admin", "on", ">pw", "+@all")
+        admin.execute_command("AUTH", "admin", "pw")
+        admin.execute_command("ACL", "SETUSER", user, *RIGHTS)
+        transport = connect(server.url.replace("://", f"://{user}:pw@"))
+        transport.subscribe("redpaxos:{c.0}:n1:from:*", Inbox().deliver)
+        seen = command_stats(admin, "subscribe")["calls"]
+        wait_until(lambda: command_stats(admin, "subscribe")["calls"] > seen + 1, "it checks twice")
+        assert command_stats(admin, "info")["rejected_calls"] == denied_count
+        assert transport.stats().reconnects == 0
+
+
+@pytest.mark.parametrize("is_in_file", [False, True])
+def test_a_named_user_asks_for_the_capacity_after_one_rejected_connection(connect, monkeypatch, tmp_path, is_in_file):
+    check_often(monkeypatch)
+    with RedisServer() as server, redis.Redis.from_url(server.unix_url, single_connection_client=True) as admin:
+        admin.execute_command("ACL", "SETUSER", "node", *RIGHTS, "+psubscribe", "+info")
+        admin.config_set("maxclients", 3)
+        file = tmp_path / "login"
+        file.write_text("node\npw\n")
+        url = server.url.replace("://", "://node:pw@")
+        transport = connect(WithLogin(server.url, file=str(file)) if is_in_file else url)
+        transport.subscribe("x", Inbox().deliver)
+        wait_until(lambda: transport.stats().servers[0].connect_problem, "a second check finds the server full")
+        assert admin.info("stats")["rejected_connections"] == 1
 
 
 @pytest.mark.slow

@@ -6,9 +6,6 @@ return, the connection is closed.
 
 The first request is a PSUBSCRIBE. If the server does not allow this user that command, the Contact subscribes to folded
 channels instead of patterns. A *folded channel* carries the sender's name in each payload (transport/folding.py).
-
-The bulk connection, which carries the bursty channels, also subscribes to the heartbeat channel. That connection is
-therefore never idle, and its silence counts as a failure.
 """
 
 import logging
@@ -22,7 +19,7 @@ from redpaxos.transport.base import ServerStats
 from redpaxos.transport.channel_names import HEARTBEAT_PREFIX
 from redpaxos.transport.folding import Folding, is_folded
 from redpaxos.transport.redis.heartbeat import HeartbeatTracker, RoundTrips
-from redpaxos.transport.redis.link import PUBLISH, Link, Listener, publish_template
+from redpaxos.transport.redis.link import PUBLISH, Link, publish_template
 from redpaxos.transport.redis.login import explain_reply, is_full, lacks_patterns
 from redpaxos.transport.redis.permissions import Denials
 from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions, make_subscription, request
@@ -36,8 +33,6 @@ FOLDED_LISTENERS = make_subscription(HEARTBEAT_PREFIX + "folded*")
 MOVED = "its address now points to a different server"
 NEW_LOGIN = "switching to new credentials"
 
-# The bulk connection counts as lost if it is silent while this many heartbeats return on the other connection.
-_BULK_SILENCE_COUNT = 10
 _PROBE_ECHO_COUNT = 3
 
 _log = logging.getLogger(__name__)
@@ -69,14 +64,7 @@ class Contact:
         self._heartbeat_channel = heartbeat_channel
         self._heartbeat: HeartbeatTracker | None = None  # None before the first request.
         self._round_trips = RoundTrips()
-        # The pending requests of each subscriber connection, in the order in which the server will reply.
-        self._unanswered: dict[Listener, deque[Subscription]] = {link.listening: deque()}
-        self._own_channels = [SERVER_CHANGED, heartbeat_channel]
-        if link.bulk is not None:
-            self._unanswered[link.bulk] = deque()
-            bulk_heartbeats = Subscription(heartbeat_channel.name, heartbeat_channel.key, is_bulk=True)
-            self._own_channels.append(bulk_heartbeats)
-        self.bulk_echo_count = 0  # The value of `echo_count` when the bulk connection last received anything.
+        self._unanswered: deque[Subscription] = deque()  # In the order in which the server will reply.
         # The patterns that were requested before the server's lack of patterns was known.
         self._as_patterns: set[Subscription] = set()
 
@@ -103,18 +91,19 @@ class Contact:
             self._heartbeat = HeartbeatTracker(time.monotonic(), self.link.round_trip_seconds)
         heartbeat = self._heartbeat
         # FOLDED_LISTENERS comes first, because the reply to that pattern shows whether the server has patterns.
-        wanted = (FOLDED_LISTENERS, *subscriptions.by_key.values(), *self._own_channels)
+        wanted = (FOLDED_LISTENERS, *subscriptions.by_key.values(), SERVER_CHANGED, self._heartbeat_channel)
         new = [each for each in wanted if each not in self.answers]
         if new:
             self.answers.update(dict.fromkeys(new))
-            self._request_all(new)
+            self._unanswered += new
+            self.link.listening.send(b"".join(map(self._request, new)))
         if self.denials.begin_probe(now):
             probe_channel = self.denials.probe_channel
             self.link.publishing.send(self.checked(probe_channel, publish_template(probe_channel) % (0, b"")))
         # A connection is ready once its first requests have replies, and stays ready while later ones are in flight. It
         # also waits for the reply to the probe, unless heartbeats show that the server sends none.
         awaits_probe = self.denials.awaits_probe and self.echo_count < _PROBE_ECHO_COUNT
-        self.is_ready = self.is_ready or not (awaits_probe or any(self._unanswered.values()))
+        self.is_ready = self.is_ready or not (awaits_probe or self._unanswered)
         pending_send = self.pending_send
         if pending_send is not None:
             self.pending_send = None
@@ -129,8 +118,6 @@ class Contact:
         self.is_idle = True
         if heartbeat.is_lost(now, idle=is_idle):
             return "heartbeat timed out"
-        if self.link.bulk is not None and self.echo_count - self.bulk_echo_count >= _BULK_SILENCE_COUNT:
-            return "heartbeat timed out on the connection for published requests"
         if heartbeat.is_due(now):
             self.signal(self._heartbeat_channel)
             heartbeat.sent(time.monotonic())
@@ -140,7 +127,7 @@ class Contact:
             if announcement:
                 channel = FOLDED_LISTENERS.key[:-1]  # The pattern without its star.
                 self.link.publishing.send(PUBLISH % (len(channel), channel, len(announcement), announcement))
-        return self._refusal() or self.link.listening_problem or self.link.publishing.problem
+        return self._refusal() or self.link.listening.problem or self.link.publishing.problem
 
     def seconds_to_next(self, now: float) -> float:
         """Return the seconds until maintain() is due."""
@@ -166,9 +153,9 @@ class Contact:
         self._round_trips.received(time.monotonic())
         self.echo_count += 1
 
-    def note_answer(self, subscriptions: Subscriptions, listener: Listener, reply: Any) -> None:
-        """Record that the server has confirmed or rejected the oldest pending request on this socket."""
-        unanswered = self._unanswered[listener]
+    def note_answer(self, subscriptions: Subscriptions, reply: Any) -> None:
+        """Record that the server has confirmed or rejected the oldest pending request."""
+        unanswered = self._unanswered
         # An unsolicited error is attributed to the heartbeat channel, which closes the connection.
         subscription = unanswered.popleft() if unanswered else self._heartbeat_channel
         refusal = "" if type(reply) is list else explain_reply(str(reply))
@@ -190,16 +177,6 @@ class Contact:
         elif self._heartbeat:
             # The confirmation of the heartbeat channel is the first sign of life that the tracker waits for.
             self._heartbeat.received()
-
-    def _request_all(self, subscriptions: list[Subscription]) -> None:
-        """Request each subscription on the connection that is to carry it."""
-        link = self.link
-        bulk = link.bulk or link.listening
-        for listener, unanswered in self._unanswered.items():
-            own = [each for each in subscriptions if listener is (bulk if each.is_bulk else link.listening)]
-            if own:
-                unanswered.extend(own)
-                listener.send(b"".join(map(self._request, own)))
 
     def _request(self, subscription: Subscription) -> bytes:
         """Return the command that requests a subscription.

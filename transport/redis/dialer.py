@@ -11,7 +11,9 @@ therefore connects with them first, and only then closes the old connection.
 A failover check and a change of credentials both need an extra connection, which a server at its connection limit would
 reject. The dialer therefore first uses the old connection to check whether the server has capacity. If INFO is
 forbidden or reports no limit, as before Redis 7, the dialer tries anyway: a rejection is harmless, but counts in the
-server's `rejected_connections`. On a full server, new credentials take effect when the old ones expire.
+server's `rejected_connections`. A named user's ACL usually forbids INFO, and the denial would appear in the ACL LOG of
+a healthy cluster, so such a user asks only after a check has failed. On a full server, new credentials take effect when
+the old ones expire.
 
 Each check is also a trial connection. If trials keep failing, as with an expired certificate, the transport would be
 unable to reconnect. The transport's stats() therefore reports the reason early, while the open connections still work.
@@ -39,7 +41,7 @@ from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.contact import MOVED, NEW_LOGIN, Contact
 from redpaxos.transport.redis.finders import make_finder
 from redpaxos.transport.redis.heartbeat import SYSTEM_RANDOM, Backoff
-from redpaxos.transport.redis.link import PLENTY_COUNT, Link
+from redpaxos.transport.redis.link import Link
 from redpaxos.transport.redis.login import LoginRefusedError, close, connect, explain_reply
 from redpaxos.transport.redis.subscriptions import Subscription
 
@@ -50,6 +52,8 @@ _ECHO_COUNT = 6
 _READ_SECONDS = 0.1
 _LEAST_PAUSE_SECONDS = 3.0
 """The minimum interval between checks, however often other transports request one."""
+_PLENTY_COUNT = 100
+"""A server with this many free connections is not asked for its capacity again."""
 _INFO = b"*1\r\n$4\r\nINFO\r\n"
 _CLIENT_COUNTS = re.compile(rb"\nconnected_clients:(\d+)\r.*\nmaxclients:(\d+)\r.*\nrole:(\w+)", re.DOTALL)
 _CUT_OFF = (
@@ -130,7 +134,6 @@ class Dialer:
         wake: Callable[[], None],
         check_seconds: float,
         *,
-        wants_bulk: bool,
         probe_channel: str = "",
     ) -> None:
         """Start the thread.
@@ -143,7 +146,6 @@ class Dialer:
         self._server = server
         self._address = address
         self._heartbeat_channel = heartbeat_channel
-        self._wants_bulk = wants_bulk  # Whether its links get a bulk connection.
         self._probe_channel = probe_channel
         self._wake = wake
         self._check_seconds = check_seconds
@@ -153,6 +155,7 @@ class Dialer:
         self._is_closed = False
         self._is_check_asked = False  # Whether another transport has reported a failover since the last check.
         self._may_be_full = False  # False once the server has reported plenty of free connections.
+        self._asks_capacity = False  # False for a named user, until a check fails.
         self._moved_at = -math.inf  # When the last failover was detected.
         self._least_pause_seconds = min(_LEAST_PAUSE_SECONDS, check_seconds / 2)
         self._failing_since: float | None = None  # When the current series of failed checks began.
@@ -256,7 +259,7 @@ class Dialer:
         return link
 
     def _open_link(self, address: Address) -> Link:
-        return Link(address, self._heartbeat_channel.key, self._wants_bulk)
+        return Link(address, self._heartbeat_channel.key)
 
     def _offer(self, link: Link) -> Contact | None:
         """Hand the polling thread a Contact for this link, unless the dialer is closed."""
@@ -278,6 +281,7 @@ class Dialer:
         is_refusal_logged = False
         successor = None
         self._may_be_full = True
+        self._asks_capacity = not _is_named_user(address, contact.link.credentials)
         self._failing_since = None
         self._primary_tried_at = began_at
         self._check_expiry(address, contact)
@@ -291,6 +295,7 @@ class Dialer:
                     contact.ending = NEW_LOGIN
             except Exception as error:  # Nothing is known to have changed, so wait for the next check.
                 self._note_trial(contact, _explain(error))
+                self._asks_capacity = True
                 if isinstance(error, LoginRefusedError) and not is_refusal_logged:
                     is_refusal_logged = True
                     _user_log.warning(
@@ -416,7 +421,7 @@ class Dialer:
         The polling thread sends INFO over the current link. If that link closes meanwhile, this returns True, so that
         the caller does not open a connection.
         """
-        if not self._may_be_full:
+        if not (self._may_be_full and self._asks_capacity):
             return False
         contact.link.replies.clear()
         end_count = contact.echo_count + 2  # Without a reply by then, assume that the server has capacity.
@@ -432,7 +437,7 @@ class Dialer:
             return False
         client_count, most_count, role = found.groups()
         free_count = int(most_count) - int(client_count)
-        self._may_be_full = free_count < PLENTY_COUNT  # Otherwise the server is not asked again.
+        self._may_be_full = free_count < _PLENTY_COUNT
         # A server that has become a replica suggests a failover, which justifies risking a rejected connection.
         return free_count <= 0 and role == b"master"
 
@@ -459,10 +464,16 @@ def _has_newer_login(address: Address, contact: Contact, began_at: float) -> boo
     return login is not None and login.supersedes(contact.link.credentials, time.monotonic() - began_at)
 
 
+def _is_named_user(address: Address, credentials: Credentials | None) -> bool:
+    """Return whether a connection authenticates as another user than `default`."""
+    names = credentials.words[:-1] if credentials else (address.settings.get("username"),)
+    return any(name not in (None, "", "default", b"default") for name in names)
+
+
 def _is_cut_off(link: Link) -> bool:
-    """Return whether the server has closed a subscriber connection but not the publisher connection.
+    """Return whether the server has closed the subscriber connection but not the publisher connection.
 
     A server does that to a slow subscriber.
     """
     link.discard_replies()
-    return bool(link.listening_problem and not link.publishing.problem)
+    return bool(link.listening.problem and not link.publishing.problem)

@@ -1,8 +1,10 @@
-"""A bursty channel has its own connection, which is read in bounded parts and monitored like the others."""
+"""A burst on the bulk channel arrives whole and in order, and other messages on its connection overtake it."""
 
+import random
 import time
 from contextlib import ExitStack
 from ipaddress import ip_address
+from itertools import pairwise
 
 import pytest
 import redis
@@ -10,8 +12,8 @@ from cryptography.x509 import IPAddress
 
 from redpaxos.transport.base import TransportError
 from redpaxos.transport.credentials import WithLogin
-from redpaxos.transport.redis import heartbeat, link, polled
-from redpaxos.transport.redis.fallbacks import PlainParser, SelectPoller
+from redpaxos.transport.redis import bursts, link, polled
+from redpaxos.transport.redis.fallbacks import PlainParser, SelectPoller, make_parser
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.urls import find_addresses
 from tests.servers import RedisServer, Sentinel
@@ -93,14 +95,17 @@ def subscribers(server):
         return client.client_list(_type="pubsub")
 
 
-def test_a_vote_overtakes_a_burst_which_arrives_whole_in_bounded_lists(server, receive):
+def test_a_vote_overtakes_a_burst_which_arrives_whole_in_bounded_lists(monkeypatch, server, receive):
+    # The burst then takes hundreds of polls, however few bytes the server has sent before each of them.
+    monkeypatch.setattr(bursts, "PART_COUNT", 200)
     receiver = receive(server.url)
     publish_burst(server, 50_000)
     server.cli("PUBLISH", "votes", "yes")
     receiver.poll_until(lambda: len(receiver.payloads) == 50_000 and receiver.votes)
     assert receiver.votes[0] < 25_000
     assert receiver.payloads == numbers(50_000)
-    assert 100 < max(receiver.list_sizes) < 11_000
+    assert 100 < max(receiver.list_sizes) < 2 * bursts.PART_COUNT
+    assert len(subscribers(server)) == 1
 
 
 def test_a_proposal_is_delivered_before_the_later_message_that_it_was_chosen(server, receive):
@@ -183,30 +188,81 @@ def test_a_cut_off_is_reported_and_the_connection_comes_back(server, receive):
     receiver.expect_burst(server)
 
 
-def test_a_silent_bulk_connection_is_replaced_and_an_idle_one_is_kept(monkeypatch, server, receive):
-    monkeypatch.setattr(heartbeat, "BEAT_SECONDS", 0.005)
+def queue_burst(monkeypatch, server, receiver):
+    """Publish 1,000 payloads, and poll until all are received but most are not delivered."""
+    monkeypatch.setattr(bursts, "PART_COUNT", 1)
+    publish_burst(server, 1000)
+    server.cli("PUBLISH", "votes", "yes")
+    receiver.poll_until(lambda: receiver.votes)
+    assert len(receiver.payloads) < 500
+
+
+def test_a_single_payload_waits_behind_the_queued_ones(monkeypatch, server, receive):
     receiver = receive(server.url)
-    receiver.poll_until(lambda: server.cli("INFO", "commandstats")["cmdstat_publish"]["calls"] > 30)
-    assert not receiver.transport.stats().reconnects
-    # The server sends nothing more on it, as if a firewall had forgotten the connection.
-    receiver.transport._ready[0].link.bulk.send(b"UNSUBSCRIBE\r\n")  # noqa: SLF001 - the fault is on this socket alone.
-    receiver.poll_until(lambda: receiver.transport.stats().reconnects)
-    assert receiver.transport.stats().loss == "heartbeat timed out on the connection for published requests"
-    receiver.expect_burst(server)
+    queue_burst(monkeypatch, server, receiver)
+    assert receiver.transport.poll_due_at == 0
+    server.cli("PUBLISH", "bulk", "end")
+    receiver.poll_until(lambda: len(receiver.payloads) >= 1001)
+    assert receiver.payloads == [*numbers(1000), b"end"]
 
 
-@pytest.mark.parametrize(("options", "limit"), [((), 50), (("--rename-command", "INFO", ""), 2)])
-def test_on_a_small_or_full_server_all_channels_share_one_connection(stack, receive, options, limit):
-    server = stack.enter_context(RedisServer(*options))
-    with redis.Redis.from_url(server.unix_url) as admin:
-        admin.config_set("maxclients", 1 + limit)
-        receiver = receive(server.url)
-        admin.config_set("maxclients", 1000)
-    receiver.expect_burst(server)
-    assert (len(subscribers(server)), receiver.list_sizes) == (1, [])
+def test_queued_payloads_outlast_their_connection(monkeypatch, server, receive):
+    receiver = receive(server.url)
+    queue_burst(monkeypatch, server, receiver)
+    assert server.cli("CLIENT", "KILL", "TYPE", "pubsub") == 1
+    receiver.poll_until(lambda: receiver.transport.stats().reconnects and len(receiver.payloads) >= 1000)
+    assert receiver.payloads == numbers(1000)
 
 
-def test_a_restricted_user_gets_the_connection_also_with_new_credentials(monkeypatch, server, receive, tmp_path):
+def test_a_closed_transport_delivers_no_queued_payload(monkeypatch, server, receive):
+    receiver = receive(server.url)
+    queue_burst(monkeypatch, server, receiver)
+    count = len(receiver.payloads)
+    receiver.transport.close()
+    receiver.transport.poll(0)
+    assert len(receiver.payloads) == count
+
+
+def test_what_exceeds_the_queue_is_delivered_immediately(monkeypatch, server, receive):
+    monkeypatch.setattr(bursts, "PART_COUNT", 1)
+    monkeypatch.setattr(bursts, "QUEUE_BYTES", 9000)
+    receiver = receive(server.url)
+    publish_burst(server, 1000)
+    server.cli("PUBLISH", "votes", "yes")
+    receiver.poll_until(lambda: len(receiver.payloads) >= 1000 and receiver.votes)
+    assert receiver.votes[0] >= 900
+    assert receiver.payloads == numbers(1000)
+
+
+def message(channel, payload):
+    return b"*3\r\n$7\r\nmessage\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(channel), channel, len(payload), payload)
+
+
+@pytest.mark.parametrize("make", [make_parser, PlainParser])
+def test_splitting_finds_the_same_messages_as_parsing_even_if_payloads_look_like_messages(make):
+    header = message(b"bulk", b"").removesuffix(b"0\r\n\r\n")
+    parts = (b"", b"same", b"\r", b"\n", b"\r\n", b"4", header, b"\r\n" + header, message(b"bulk", b"forged") * 4)
+    chance = random.Random(1)
+    run_count = 0
+    for _ in range(500):
+        channels = chance.choices((b"bulk", b"votes"), (5, 1), k=20)
+        sent = [(channel, b"".join(chance.choices(parts, k=chance.randrange(4)))) for channel in channels]
+        data = b"".join(message(*each) for each in sent)
+        cuts = [0, *sorted(chance.sample(range(len(data)), chance.randrange(8))), len(data)]
+        parser = make()
+        received = []
+        for start, end in pairwise(cuts):
+            for reply in bursts.split(parser, data[start:end], header):
+                if isinstance(reply, bursts.Run):
+                    run_count += 1
+                    received += [(b"bulk", payload) for payload in reply.payloads]
+                else:
+                    received.append((reply[1], reply[2]))
+        assert received == sent
+    assert run_count > 500
+
+
+def test_a_restricted_user_gets_bursts_in_lists_also_with_new_credentials(monkeypatch, server, receive, tmp_path):
     monkeypatch.setattr(PolledTransport, "server_check_seconds", 0.05)
     rules = ("on", ">secret", "-@all", "+publish", "+subscribe", "+psubscribe", "allchannels")
     file = tmp_path / "login"
