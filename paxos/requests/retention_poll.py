@@ -8,8 +8,7 @@ Silence is not consent. Each of the following casts a vote to keep everything:
 - a known node that may be able to lead, until it has been silent for `_DOWN_ROUNDS`
 - a node whose acceptor responds but whose proposer does not, for as long as that lasts
 - during the first rounds of a poll, one node that the leader has never heard of, since a proposer need not be a member
-
-A node before release 8 does not report its settings, so it abstains.
+- a node before release 8, which does not report its settings
 """
 
 import json
@@ -61,7 +60,7 @@ class _Peer(Struct):
 
     # The limits that its proposer has reported in this round.
     vote: Limits | None = None
-    # Whether it cannot lead, or does not report its settings.
+    # Whether it cannot lead.
     abstains: bool = False
     # The requests since any of its actors last responded.
     silent_rounds: int = 0
@@ -117,7 +116,8 @@ class RetentionPoll:
         peer = self._peers.setdefault(source, _Peer())
         peer.silent_rounds = 0
         if reply.kind == "proposer":
-            peer.vote = reply.settings if reply.priority > 0 else None
+            limits = reply.settings or KEEP_EVERYTHING
+            peer.vote = limits if reply.priority > 0 else None
             peer.abstains = peer.vote is None
         elif "proposer" not in reply.actors:
             peer.abstains = True

@@ -200,8 +200,9 @@ def test_a_vote_from_an_earlier_poll_does_not_count():
     assert leader.run(a1=proposer(), a2=proposer()) == 5
 
 
-def test_nodes_that_do_not_report_their_settings_abstain():
-    assert Leader(retention_entries=2).run(4, a1=OLD_PROPOSER, a2=OLD_PROPOSER) == 5
+def test_nodes_that_do_not_report_their_settings_vote_to_keep_everything():
+    assert Leader(retention_entries=2).run(a1=OLD_PROPOSER, a2=OLD_PROPOSER) == 1
+    assert Leader(retention_entries=2).run(4, a1=OLD_PROPOSER, a2=proposer(retention_entries=2)) == 5
     assert Leader(retention_entries=2).run(a1=OLD_PROPOSER, a2=proposer()) == 1
 
 
