@@ -5,12 +5,14 @@ from collections import Counter
 from random import Random
 
 import pytest
+from msgspec.structs import replace
 
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.runs.simulation import Simulation, run
-from redpaxos.simulation.scenarios.plan import NodePlan, Plan
+from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.appends import appending
+from redpaxos.simulation.scenarios.targeted.forgetting import truncating
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.simulation.appends import coverage, plan_with_appends
 
@@ -82,7 +84,9 @@ def test_a_run_that_once_failed_keeps_all_invariants(seed):
 
 @pytest.mark.slow
 def test_a_proposer_need_not_lead_while_the_only_copy_of_some_slots_is_stopped():
-    simulation = Simulation(plan_with_appends(149497367))
+    layout = NodePlan("a1", ("acceptor",)), NodePlan("p1", ("proposer",)), NodePlan("p2", ("proposer",))
+    plan = upgraded(truncating(without_faults(0), Random(0), layout))
+    simulation = Simulation(replace(plan, faults=(Fault(0.0, "crash", ("p2",), seconds=60.0),), core=("a1", "p2")))
     result = simulation.run()
     assert result.violation is None, result.report()
     assert not simulation.nemesis.must_progress
