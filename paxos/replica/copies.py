@@ -5,7 +5,8 @@ memory is no copy, because it ends with its process. Neither is a non-member tha
 does not say where its snapshot is.
 
 A non-member can leave permanently at any time. So its snapshot counts only for a short time after each report, if at
-all.
+all. A new non-member may be the replacement of one that has just left, so their disks count together only if the older
+one reports again.
 
 A cluster is *volatile* if more of its members run in memory than it can afford to lose, as in a test. Its writes do not
 survive the end of its processes anyway. Its replicas may therefore rely on each other's memory to truncate their own
@@ -32,6 +33,8 @@ class Copies:
         self._reports: dict[str, SnapshotSaved] = {}
         # The time of each non-member's last report.
         self._reported_at_milliseconds: dict[str, int] = {}
+        # The non-members that have ever reported a snapshot on disk.
+        self._known_disks: set[str] = set()
         # The members that have reported that they have no replica.
         self._without_replica: set[str] = set()
         # The members that are known to run in memory.
@@ -42,6 +45,10 @@ class Copies:
         self._without_replica.discard(source)
         if source == self._node:
             return
+        if source not in self._members and report.saved_slot and source not in self._known_disks:
+            self._known_disks.add(source)
+            for node in list(self._reported_at_milliseconds):
+                self._forget(node)
         self._reports[source] = report
         if source not in self._members:
             self._reported_at_milliseconds[source] = self._time.milliseconds
@@ -90,8 +97,11 @@ class Copies:
         """Discard the expired reports of non-members, because those nodes may have left."""
         for node, reported_at in list(self._reported_at_milliseconds.items()):
             if self._time.milliseconds > reported_at + _FRESH_MILLISECONDS:
-                del self._reported_at_milliseconds[node]
-                del self._reports[node]
+                self._forget(node)
+
+    def _forget(self, non_member: str) -> None:
+        del self._reported_at_milliseconds[non_member]
+        del self._reports[non_member]
 
 
 def _reached_by(count: int, slots: list[int]) -> int:

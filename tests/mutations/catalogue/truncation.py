@@ -69,6 +69,14 @@ MUTANTS = (
         _TRUNCATION + "test_the_snapshot_of_a_learner_that_has_gone_does_not_count",
     ),
     Mutant(
+        "a retired learner and its replacement count as two copies",
+        "Copies.note_snapshot",
+        "self._forget(node)",
+        "pass",
+        _KNOWN,
+        _TRUNCATION + "test_a_new_learner_and_the_one_that_it_may_have_replaced_are_not_two_copies",
+    ),
+    Mutant(
         "a snapshot in memory counts as a copy",
         "Truncation._report",
         "self._is_in_memory",

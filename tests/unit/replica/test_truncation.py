@@ -259,11 +259,24 @@ def test_a_member_of_an_older_release_is_a_copy():
 def test_a_proposer_in_memory_does_not_count_itself(members, disks):
     node = Node(name="p1", members=members, is_in_memory=True)
     node.state.executor.release = 8
+    # The proposer knows every learner, and only the first has no snapshot now.
+    for learner in disks:
+        node.report(learner, 9)
+    node.report(disks[0], 0)
     for learner in disks[1:]:
         node.report(learner, 9)
     assert node.execute(2) == [NOTHING, Effects(send=(Send(EVERYONE, in_memory(1)),))]
     effects = node.truncation.handle(disks[0], SnapshotSaved(9, 0, 0))
     assert effects == Effects(persist=(Truncated(LOG, 1),), send=(Send(EVERYONE, SnapshotSaved(0, 1, 1, 1)),))
+
+
+def test_a_new_learner_and_the_one_that_it_may_have_replaced_are_not_two_copies():
+    node = Node(name="p1", is_in_memory=True)
+    node.state.executor.release = 8
+    node.execute(2)
+    for learner in ("l1", "l2", "l2"):
+        assert not node.truncation.handle(learner, SnapshotSaved(9, 0, 0)).persist
+    assert node.truncation.handle("l1", SnapshotSaved(9, 0, 0)).persist == (Truncated(LOG, 1),)
 
 
 def test_a_member_in_memory_is_no_copy_so_learners_on_disk_count_instead():
