@@ -127,7 +127,10 @@ class PageReader:
         if versions and not self._revision_of(versions.start):
             first = self._first_kept(versions.start, last)
         is_trimmed = selection.position > 0 and versions.start in range(1, first)
-        while versions and not is_trimmed and not self._is_full and (revision := self._revision_of(versions.start)):
+        while versions and not is_trimmed and not self._is_full:
+            revision = self._revision_of(versions.start)
+            if not revision:
+                break
             versions = versions[self._add_from_slot(revision, versions[: self._limit_count - len(self._entries)]) :]
         next_version = versions.start if versions and not is_trimmed else 0
         revisions = self._first_revision, self._end_revision

@@ -119,7 +119,8 @@ class PageChecker:
         first = page.first_version if selection.stream else page.first_revision
         # A backwards read from beyond the end starts at the last version.
         start = min(selection.position, page.last_version) if selection.is_backwards else selection.position
-        if page.is_trimmed != (0 < start < first):
+        must_be_refused = 0 < start < first
+        if page.is_trimmed != must_be_refused:
             return f"it is {'refused' if page.is_trimmed else 'answered'}, and the oldest kept position is {first}"
         if page.is_trimmed:
             return "a refusal has entries" if page.entries else ""

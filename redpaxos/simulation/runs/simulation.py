@@ -230,9 +230,11 @@ class Simulation:
         """Check the last versions and the last time on each replica of the core, which has caught up."""
         for node in (self.nodes[name] for name in self.plan.core):
             store = node.stores.get("log")
+            if store is None or not node.is_up:
+                continue
             # A damaged last row cannot be read until it is repaired.
             with suppress(StorageError, DamagedValueError):
-                if node.is_up and store is not None and (problem := wrong_ends(self.invariants.group(LOG), store)):
+                if problem := wrong_ends(self.invariants.group(LOG), store):
                     self.invariants.fail(STREAMS, f"on {node.name}, {problem}")
 
     def _begin(self) -> None:
