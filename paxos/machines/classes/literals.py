@@ -25,7 +25,7 @@ from inspect import isfunction
 from itertools import islice, product
 from pathlib import PurePath
 from types import ModuleType
-from typing import Any
+from typing import Any, cast
 
 from msgspec import NODEFAULT
 
@@ -175,8 +175,8 @@ class _Body:
         if isinstance(parent, FUNCTIONS):
             return self.variable(name, end_of(self._source.module))
         # A nested class does not see the variables of the outer class.
-        while isinstance(parent, ast.ClassDef) and isinstance(outer := self._source.scope_of(parent), ast.ClassDef):
-            parent = outer
+        while isinstance(parent, ast.ClassDef) and isinstance(self._source.scope_of(parent), ast.ClassDef):
+            parent = cast(ast.ClassDef, self._source.scope_of(parent))
         return self.variable(name, self._source.positions[parent])
 
     def _unassigned(self, name: str) -> _Candidates:
@@ -275,7 +275,10 @@ class _Body:
         """Return the candidates of a name, or of an attribute of modules and classes. Return None for other nodes."""
         if isinstance(node, ast.Name):
             return self.variable(node.id, position)
-        if not isinstance(node, ast.Attribute) or (parents := self.path(node.value, position)) is None:
+        if not isinstance(node, ast.Attribute):
+            return None
+        parents = self.path(node.value, position)
+        if parents is None:
             return None
         if not all(isinstance(one, ModuleType | type) and one not in PURE_CALLABLES for one in parents):
             return None
