@@ -97,6 +97,10 @@ class TrimmedError(HistoryLostError):
     If a stream was read, `stream` is its name, and `first_version` is its first version that is not trimmed.
     """
 
+    # For a subclass that does not call this constructor.
+    stream = ""
+    first_version = 0
+
     def __init__(self, first_revision: int, stream: str = "", first_version: int = 0) -> None:
         super().__init__(first_revision)
         self.first_revision = first_revision

@@ -212,7 +212,11 @@ class Network:
         settings: ChangedSettings = None,
     ) -> Node:
         """Create a member's node without starting it. Raises AddressError if an argument is invalid."""
-        changed = changed_settings(changed_settings(Settings(), self.settings), settings)
+        # A subclass from before 0.8 may have `settings` of its own, which are not the nodes'.
+        subclasses = type(self).__mro__[: type(self).__mro__.index(Network)]
+        is_overridden = any("settings" in vars(each) for each in subclasses)
+        is_overridden |= self.__dataclass_fields__["settings"] is not Network.__dataclass_fields__["settings"]
+        changed = changed_settings(changed_settings(Settings(), None if is_overridden else self.settings), settings)
         try:
             config = NodeConfig(name, self.cluster, tuple(acceptors), (role,), self.secret, settings=changed).checked()
             stores = _MemoryStores(config) if data_dir is None else disk_stores(Path(data_dir), config)

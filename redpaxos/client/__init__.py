@@ -1,5 +1,6 @@
 """Use a cluster: its locks, leaders, key-value store, log and decrees.
 
+entries      the entries that Client.entries() yields
 environment  finds the cluster that the environment names, and connects to it
 ephemeral    runs a program's callback when its ephemeral keys are lost
 explicit     decides which configured options apply when a program names its servers and its cluster
@@ -18,6 +19,7 @@ from operator import attrgetter
 from typing import Any, Never, Self, Unpack
 
 from redpaxos.channels.names import check_name
+from redpaxos.client.entries import Entry, as_public, as_stored
 from redpaxos.client.ephemeral import add_callback
 from redpaxos.client.forgetting import forget_decrees, list_decrees, trim_log
 from redpaxos.client.producer import Producer
@@ -37,7 +39,7 @@ from redpaxos.paxos.messages.decrees import NAME_COUNT
 from redpaxos.paxos.published.channels import check_decree, check_machine
 from redpaxos.paxos.settings import CALL_SETTINGS
 from redpaxos.paxos.storage.cluster_id import checked_cluster_id
-from redpaxos.paxos.values import Append, Command, Entry
+from redpaxos.paxos.values import Append, Command
 from redpaxos.recipes import Barrier, Counter, Ids, Party, Queue, ReadWriteLock, Semaphore
 from redpaxos.rpc.arguments import (
     checked,
@@ -461,7 +463,7 @@ class Client(Described):
         newer["cluster_id"] = cluster_id
         given: dict[str, Any] = {name: value for name, value in newer.items() if value is not None}
         for entry in self.entries(from_revision, follow=follow, node=node, timeout=timeout, **given):
-            yield to_decision(entry, mine=False)
+            yield to_decision(as_stored(entry), mine=False)
 
     @never_ends_silently
     def entries(
@@ -487,7 +489,7 @@ class Client(Described):
             entries = log_reader.entries(
                 from_revision, follow=follow, node=node, needs_quorum=needs_quorum, timeout=seconds
             )
-            yield from islice(entries, limit)
+            yield from map(as_public, islice(entries, limit))
             return
         read = partial(
             SelectionReader(self._thread, log_reader, node=node, needs_quorum=needs_quorum, timeout=seconds).log,
@@ -497,9 +499,9 @@ class Client(Described):
             follow=follow,
         )
         if from_revision is None:
-            yield from skip_trimmed(read, log_reader.trimmed_end)
+            yield from map(as_public, skip_trimmed(read, log_reader.trimmed_end))
         else:
-            yield from read(checked_revision(from_revision))
+            yield from map(as_public, read(checked_revision(from_revision)))
 
     @never_ends_silently
     def slots(

@@ -86,7 +86,9 @@ def test_proposers_that_are_not_members_must_agree_and_one_that_runs_alone_decid
         await_trim(client)
 
 
-def test_beside_nodes_of_release_7_a_new_leader_trims_once_most_nodes_report_their_settings(redis_server, tmp_path, releases):
+def test_beside_nodes_of_release_7_a_new_leader_trims_once_most_nodes_report_their_settings(
+    redis_server, tmp_path, releases
+):
     with Cluster(redis_server, tmp_path) as cluster, cluster.client() as client:
         start(cluster, "n1", "n2", retention_entries=10, release=releases[7])
         start(cluster, "n3", retention_entries=10)

@@ -3,7 +3,7 @@
 import logging
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from datetime import datetime
+from datetime import datetime, timedelta
 from functools import partial
 from itertools import chain, islice
 from typing import TYPE_CHECKING, TypeVar
@@ -99,7 +99,7 @@ def show(
 
     _check_selection(stream, prefix)
     with _reading(cluster) as client:
-        select = client.stream(stream).entries if stream else partial(client.entries, prefix=prefix or "", since=since)
+        select = _selected(client, stream, prefix, since)
         read = partial(select, node=node, needs_quorum=require_quorum, timeout=timeout)
         if from_revision:
             if node and not require_quorum:
@@ -162,7 +162,7 @@ def tail(
             )
         if node:
             _say_if_beyond_end(client, first, stream, node, timeout)
-        select = client.stream(stream).entries if stream else partial(client.entries, prefix=prefix or "")
+        select = _selected(client, stream, prefix)
         read = partial(select, follow=True, node=node, timeout=timeout)
         follow = partial(follow_with_retries, read, place=lambda entry: entry.version if stream else entry.revision)
         for entry in follow(first) if from_revision else skip_trimmed(follow, first):
@@ -258,6 +258,17 @@ def _reading(cluster: Cluster) -> Iterator["Client"]:
 def _check_selection(stream: str | None, prefix: str | None) -> None:
     if stream and prefix:
         raise click.UsageError("--stream cannot be combined with --prefix")
+
+
+def _selected(
+    client: "Client", stream: str | None, prefix: str | None, since: datetime | timedelta | None = None
+) -> Callable[..., Iterator["Entry"]]:
+    """Return a function that reads one stream, or else the log with these filters."""
+    from redpaxos.client.entries import as_stored
+
+    if stream:
+        return client.stream(stream).entries
+    return lambda first, **options: map(as_stored, client.entries(first, prefix=prefix or "", since=since, **options))
 
 
 def _read_from_beginning(read: Callable[[int], Iterator["Entry"]], stream: str | None, first: int) -> Iterator["Entry"]:

@@ -22,6 +22,7 @@ from redpaxos.cli.demo.narrator import Narrator
 from redpaxos.cli.demo.stage import CLUSTER, NODES, DemoError, Stage
 from redpaxos.cli.output import ballot_text
 from redpaxos.client import Client
+from redpaxos.client.entries import as_stored
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.published.channels import chosen_text
 from redpaxos.transport.open import open_transport
@@ -161,7 +162,7 @@ class Story:
         """Check that all nodes have the same log, byte by byte, and that the decree has kept its value."""
         self._narrator.chapter("Check that all nodes agree")
         self._narrator.say("The whole log, read from each node separately:")
-        logs = {node: list(self._client.entries(node=node)) for node in NODES}
+        logs = {node: list(map(as_stored, self._client.entries(node=node))) for node in NODES}
         digests = {
             node: sha256(b"\n".join(chosen_text(LOG, entry) for entry in entries)).hexdigest()
             for node, entries in logs.items()
