@@ -30,8 +30,8 @@ class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True,
     - `count` is the size of the batch if this is a batch's first entry, and 0 otherwise. Only that first entry has the
       `id`. `count` is ignored when decisions are compared.
 
-    `stream`, `version` and `time` are properties, and not fields of the struct. Pickles and copies keep them.
-    Comparisons ignore them, and so do msgspec's functions, such as `asdict`, `replace` and `encode`.
+    `stream`, `version`, `time` and `is_repeat` are properties, and not fields of the struct. Pickles and copies keep
+    them. Comparisons ignore them, and so do msgspec's functions, such as `asdict`, `replace` and `encode`.
 
     >>> decision = cluster.decide("primary", {"host": "db-7"})
     >>> decision.value, decision.mine
@@ -69,6 +69,20 @@ class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True,
         """
         milliseconds = vars(self).get("time_milliseconds")
         return to_datetime(milliseconds) if milliseconds else None
+
+    @property
+    def is_repeat(self) -> bool:
+        """Return whether an earlier call with the same id had appended the entry, so that this call appended nothing.
+
+        >>> [cluster.propose("paid", id="invoice-7").is_repeat for _ in range(2)]
+        [False, True]
+
+        True is certain, and the client's own retries never cause it. False can be wrong in two cases: the client had to
+        resend the request and cannot tell whose request came first, or the leader runs a release before 0.8. It is
+        False for a decree, and for an entry that was only read.
+        """
+        is_repeat: bool = vars(self).get("is_repeat", False)
+        return is_repeat
 
     def __repr__(self) -> str:
         fields = super().__repr__()

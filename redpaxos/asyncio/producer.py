@@ -34,6 +34,11 @@ class Producer(AsyncWrapper[producer.Producer]):
         """Return the id with which another producer can resume this one's work."""
         return self._wrapped.id
 
+    async def resume(self) -> int:
+        """Return how many values earlier producers with this id have appended, and continue after those values."""
+        async with self._send_lock:
+            return await run_in_greenlet(self._wrapped.resume)
+
     async def send(self, value: Any) -> asyncio.Future[Decision]:
         """Wait for buffer space, queue a JSON value, and return a future of its entry.
 

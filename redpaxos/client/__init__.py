@@ -389,8 +389,8 @@ class Client(Described):
         """Return a producer, which appends many values in order without waiting for each one. Use it in a `with`.
 
         - With the `id` of an earlier producer, it resumes that producer's work. Send the same values again from the
-          beginning, and only the missing ones are appended. A value that differs fails with IdUsedError. This works
-          while the nodes remember the ids, which they do for at least `duplicate_window_days`.
+          beginning, and only the missing ones are appended. A value that differs fails with IdUsedError. Or call its
+          resume() first, and send only the rest. This works for `duplicate_window_days` after the id's last use.
         - With `stream`, its values go to that stream. With `if_version` too, they must follow that version with no
           other entry of the stream between them. Otherwise it fails with ConflictError.
         - With `if_last_revision`, its values must follow that revision with no other entry between them. Otherwise it
@@ -662,8 +662,9 @@ class Client(Described):
         The caller must validate the arguments.
         """
         thread = self._thread
-        entry = thread.run(thread.engine.carry_out, group, request_id, command, thread.seconds(timeout))
-        return to_decision(entry, mine=is_proposed(command, entry))
+        entries, is_repeat = thread.run(thread.engine.commit, group, request_id, command, thread.seconds(timeout))
+        mine = is_proposed(command, entries[0])
+        return to_decision(entries[0], mine=mine, is_repeat=mine and is_repeat)
 
 
 def thread_of(client: Client) -> ClientThread:

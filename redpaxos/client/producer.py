@@ -5,6 +5,7 @@ from contextlib import suppress
 from copy import copy
 from datetime import timedelta
 from typing import Any, Self
+from weakref import finalize
 
 from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, NotDoneError, RedpaxosError, RejectedError
@@ -36,6 +37,11 @@ class Producer(Described):
     - Leaving a `with` closes it, even after an exception. Only KeyboardInterrupt or a cancellation does not wait: the
       batch in flight may still be appended, and the later values fail with NotDoneError.
     - If it is left open, closing the client or exiting the process waits for its values, up to the client's timeout.
+      A failure that send(), flush() or close() has not raised is then logged.
+    - A future succeeds only if its value is in the log. If an earlier producer with this id has appended the value, and
+      it is trimmed, one digest may cover many values. Their futures wait until all of them are sent. They fail with
+      OutcomeUnknownError if the producer is flushed first, or gets no value within its timeout. If the value is older
+      than `duplicate_window_days` too, its `revision` and `version` may be 0.
     """
 
     def __init__(
@@ -64,7 +70,11 @@ class Producer(Described):
             thread.seconds(timeout),
             stream="" if stream is None else checked_stream(stream),
             if_version=checked_number("if_version", if_version),
+            is_id_generated=producer_id is None,
         )
+        thread.post(self._queue.open)
+        # A producer that the program has dropped can get no more values, and must not renew its record forever.
+        finalize(self, thread.start, Reply(), self._queue.close).atexit = False
         self._refusal: BaseException | None = None  # The error of a value that never reached the queue.
         self._is_closed = False
 
@@ -76,6 +86,25 @@ class Producer(Described):
     def id(self) -> str:
         """Return the id with which another producer can resume this one's work."""
         return self._id
+
+    def resume(self) -> int:
+        """Return how many values earlier producers with this id have appended, and continue after those values.
+
+        >>> for _ in range(2):
+        ...     with cluster.producer(id="squares") as producer:
+        ...         print(done := producer.resume())
+        ...         for number in range(done, done + 3):
+        ...             _ = producer.send(number**2)
+        0
+        3
+
+        Call it before the first send(), which then sends the next value instead of the first. It appends nothing.
+
+        Raises NotDoneError if no quorum answers, IdUsedError if the id was used for another stream, and
+        OutcomeUnknownError if the cluster can no longer tell.
+        """
+        self._check_open()
+        return self._thread.run(self._queue.resume)
 
     def send(self, value: Any) -> Future[Decision]:
         """Queue a JSON value, and return a future of its entry. Waits while 10,000 values or 8 MiB are queued.
@@ -119,11 +148,22 @@ class Producer(Described):
             return
         self._is_closed = True
         try:
-            self.flush()
+            try:
+                self.flush()
+            except Exception:
+                self._release_id()
+                raise
+            self._release_id()
         except BaseException as error:
             if _is_interruption(error):
                 self._abandon()
             raise
+
+    def _release_id(self) -> None:
+        """Write the id's record, and stop renewing it."""
+        released: Reply[None] = Reply()
+        self._thread.start(released, self._queue.close)
+        wait_for(released)
 
     def __enter__(self) -> Self:
         return self
@@ -149,6 +189,8 @@ class Producer(Described):
 
     def _raise_failure(self) -> None:
         if (error := self._error) is not None:
+            if error is self._queue.error:
+                self._queue.is_reported = True
             raise copy(error)
 
     def _check_open(self) -> None:

@@ -149,7 +149,7 @@ class Stream(Described):
 
 def execute_append(thread: ClientThread, append: Append, timeout: float | timedelta) -> list[Decision]:
     """Execute an append and return its entries. Raises IdUsedError if its id was used for other values or streams."""
-    return own_decisions(append, thread.run(thread.engine.append, append, thread.seconds(timeout)))
+    return own_decisions(append, thread.run(thread.engine.commit_append, append, thread.seconds(timeout)))
 
 
 def append_of(request_id: str, values: Mapping[str, Iterable[Any]], if_versions: Mapping[str, int | None]) -> Append:

@@ -24,6 +24,8 @@ The engine, which has no thread, lock or clock of its own, so that the simulator
     leaders      finds the leader, and transfers leadership
     commands     proposes a value for the log or for a decree
     producer_queue  appends a producer's values in order, in batches
+    producer_record  remembers how far a producer id has got
+    survey       asks the nodes for their settings
     sessions/    executes operations exactly once
     reads        reads state machines and the log
 """

@@ -17,7 +17,7 @@ import json
 import math
 from decimal import Decimal, InvalidOperation
 from functools import partial
-from typing import Any
+from typing import Any, NamedTuple
 from zlib import crc32
 
 from redpaxos.decisions import Decision
@@ -63,6 +63,13 @@ _INTEGER_DIGITS = 4000
 
 _Key = tuple[str, str]
 """The group and the id of a call."""
+
+
+class Committed(NamedTuple):
+    """The entries with a call's id, and whether they are known to come from an earlier call."""
+
+    entries: tuple[Entry, ...]
+    is_repeat: bool
 
 
 class _UnknownCalls:
@@ -114,6 +121,7 @@ class _Attempts:
         self.open: set[int] = set()  # The attempts whose command may have been chosen, or may be later.
         self.asked: ProposerId | None = None  # The proposer that the last attempt was sent to.
         self.is_redirected = False  # Whether that proposer replied that it is not the leader, or is unavailable.
+        self.is_repeat = False  # Whether the response proves that another call has appended the entries.
 
     @property
     def is_answered(self) -> bool:
@@ -137,6 +145,8 @@ class _Attempts:
             return  # The response is for another call with the same id, or for a closed attempt.
         if self._append is not None and message.entries and len(message.entries) < message.entries[0].count:
             return  # The response is for a Submit with the same id, and has only the first entry of a batch.
+        if message.kind is OutcomeKind.DONE:
+            self.is_repeat = self._is_by_other_call(message)
         # After UNKNOWN the command may still be chosen, so those attempts stay open.
         if message.kind is not OutcomeKind.UNKNOWN:
             self.open -= set(message.attempts)
@@ -150,6 +160,13 @@ class _Attempts:
         is_final_conflict = message.kind is OutcomeKind.CONFLICT and self.is_past_condition(message)
         if settles_all or is_final_conflict or not self.open:
             self.ended.finish(message)
+
+    def _is_by_other_call(self, done: Outcome) -> bool:
+        """Return whether none of this call's attempts can have appended the entries."""
+        if done.is_repeat:
+            return self.open.issubset(done.attempts)  # The node may have seen a repeat of an unanswered attempt.
+        # The response lists all of this client's attempts that waited for the command. The first has proposed it.
+        return bool(done.attempts) and done.attempts[0] not in self.open
 
     def is_past_condition(self, conflict: Outcome | ConflictError) -> bool:
         """Return whether the conflict's stream, or else the log, is past the position that the call expects.
@@ -197,10 +214,14 @@ class Commands:
 
     async def execute(self, group: str, request_id: str, command: Command | None, timeout: float) -> Entry:
         """Propose a command in a group, and return the chosen entry. Without a command, only look up the entry."""
+        return (await self.commit(group, request_id, command, timeout)).entries[0]
+
+    async def commit(self, group: str, request_id: str, command: Command | None, timeout: float) -> Committed:
+        """Like execute(), but also return whether the call was a repeat."""
         deadline = self._loop.now + timeout
         attempts = _Attempts()
         try:
-            return (await self._call(group, request_id, command, timeout, attempts))[0]
+            return await self._call(group, request_id, command, timeout, attempts)
         except NotDoneError as error:
             if str(error) != NO_QUORUM or self._only_node or not is_decree(group):
                 raise
@@ -210,13 +231,17 @@ class Commands:
             left_seconds = round(deadline - self._loop.now, 2)  # Rounded, because error messages include it.
             if leader in (None, attempts.asked) or left_seconds <= 0:
                 raise
-        return (await self._call(group, request_id, command, left_seconds, _Attempts(first=leader)))[0]
+        return await self._call(group, request_id, command, left_seconds, _Attempts(first=leader))
 
     async def append(self, append: Append, timeout: float, *, retries_not_done: bool = False) -> tuple[Entry, ...]:
         """Execute an append, and return all entries with its id, which may come from an earlier request.
 
         With `retries_not_done`, the call is retried until the timeout if the cluster is overloaded or has no quorum.
         """
+        return (await self.commit_append(append, timeout, retries_not_done=retries_not_done)).entries
+
+    async def commit_append(self, append: Append, timeout: float, *, retries_not_done: bool = False) -> Committed:
+        """Like append(), but also return whether the call was a repeat."""
         release, what = feature_of(append)
         if self._connection.release < release:
             deadline = self._loop.now + timeout
@@ -243,8 +268,9 @@ class Commands:
 
     async def _call(
         self, group: str, request_id: str, command: LogCommand | None, timeout: float, attempts: _Attempts
-    ) -> tuple[Entry, ...]:
+    ) -> Committed:
         """Send attempts until a response settles the call or it times out, and return the entries."""
+        seen_revision = self._reads.seen_revision
         key = group, request_id
         value_bytes = sum(map(len, command.values)) if command is not None else 0
         flow_key = "entries" if group == LOG else "decrees"
@@ -290,7 +316,7 @@ class Commands:
         self._unknown.latest.pop(key, None)  # The entry settles the earlier calls with this id too.
         if group == LOG:  # Later reads of the log have to include the entry.
             self._reads.seen_revision = max(self._reads.seen_revision, entries[-1].revision)
-        return entries
+        return Committed(entries, group == LOG and (attempts.is_repeat or entries[0].revision <= seen_revision))
 
     async def _keep_trying(
         self, group: str, request_id: str, command: LogCommand | None, attempts: _Attempts, reservation: Reservation
@@ -422,7 +448,7 @@ def _entries_in(outcome: Outcome, command: LogCommand | None) -> tuple[Entry, ..
             raise NotDoneError(outcome.reason)
 
 
-def to_decision(entry: Entry, *, mine: bool) -> Decision:
+def to_decision(entry: Entry, *, mine: bool, is_repeat: bool = False) -> Decision:
     """Convert an entry to the Decision that callers receive."""
     value = _DECODER.decode(entry.value.decode(errors="surrogatepass"))
     ballot = entry.ballot.round, entry.ballot.node
@@ -431,18 +457,21 @@ def to_decision(entry: Entry, *, mine: bool) -> Decision:
         vars(decision)["time_milliseconds"] = entry.time
     if entry.stream:
         vars(decision).update(stream=entry.stream, version=entry.version)
+    if is_repeat:
+        vars(decision)["is_repeat"] = True
     return decision
 
 
-def own_decisions(append: Append, entries: tuple[Entry, ...]) -> list[Decision]:
+def own_decisions(append: Append, committed: Committed) -> list[Decision]:
     """Convert the entries that have an append's id. Raises IdUsedError if their values or streams are different."""
+    entries, is_repeat = committed
     stored = [entry.value for entry in entries]
     if len(stored) != len(append.values) or not all(map(is_same_json, stored, append.values)):
         raise id_used(to_decision(entries[0], mine=False))
     streams = [part.stream for part in append.parts for _ in range(part.count)]
     if streams != [entry.stream for entry in entries if entry.stream]:
         raise id_used(to_decision(entries[0], mine=False), "stream")
-    return [to_decision(entry, mine=True) for entry in entries]
+    return [to_decision(entry, mine=True, is_repeat=is_repeat) for entry in entries]
 
 
 def id_used(decision: Decision, what: str = "value") -> IdUsedError:

@@ -1,15 +1,14 @@
 """Assemble a client's engine, which holds all of the client's state."""
 
-import logging
+from collections.abc import Callable
 from random import Random
 
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.settings import CALL_SETTINGS, CallSettings
 from redpaxos.rpc.commands import Commands
 from redpaxos.rpc.connection import Connection
-from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import LeaderFinder
-from redpaxos.rpc.loop import Loop
+from redpaxos.rpc.loop import Loop, Work
 from redpaxos.rpc.reads import Reads
 from redpaxos.rpc.sessions import ClientSessions
 from redpaxos.rpc.window import Window
@@ -39,16 +38,17 @@ class Engine:
         commands = Commands(self.connection, self.leaders, self.window, self.reads, only_node)
         self.carry_out = commands.execute
         self.append = commands.append
-        self.producer_tasks: dict[Reply[None], None] = {}  # One for each producer that has values queued.
+        self.commit = commands.commit
+        self.commit_append = commands.commit_append
+        # For each open producer, the coroutine function that settles it by a deadline.
+        self.producers: dict[Callable[[float], Work[None]], None] = {}
         self.run_pass = self.loop.run_pass
 
     async def flush_producers(self, timeout: float) -> None:
-        """Wait until the values of unclosed producers are committed. Log a warning if that fails or times out."""
+        """Wait until the values of unclosed producers are committed. Each logs a warning if it has lost values."""
         deadline = self.loop.now + timeout
-        for task in list(self.producer_tasks):
-            if not await self.loop.wait(task, deadline) or task.outcomes[0][1] is not None:
-                self.producer_tasks.pop(task, None)
-                logging.getLogger("redpaxos").warning("a producer was not closed, and its last values may be lost")
+        for task in [self.loop.start(settle(deadline)) for settle in self.producers]:
+            await self.loop.wait(task)
 
     def close(self) -> None:
         """Fail all calls with NotDoneError or OutcomeUnknownError, and ask the leader to close the sessions."""

@@ -1,11 +1,14 @@
 """A producer keeps its order, bounds its memory, and appends nothing after a failure, for threads and for tasks."""
 
 import asyncio
+import gc
 import math
 import subprocess
 import sys
 from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
+from copy import deepcopy
+from functools import partial
 from typing import Any
 
 import pytest
@@ -14,7 +17,7 @@ import redpaxos.asyncio
 from redpaxos import Client, ConflictError, Decision, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.settings import Settings
 from redpaxos.testing import LocalCluster
-from tests.integration.cluster import Cluster
+from tests.integration.cluster import Cluster, eventually
 from tests.servers import RedisServer
 
 
@@ -141,6 +144,43 @@ def test_values_that_an_open_producer_loses_are_logged(nodes: LocalCluster, capl
     assert "a producer was not closed" in caplog.text
     with pytest.raises(NotDoneError):
         producer.flush()
+
+
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_an_earlier_failure_that_nobody_has_seen_is_logged_once(
+    client: Client, caplog: pytest.LogCaptureFixture, is_dropped: bool
+) -> None:
+    producer = client.producer(if_last_revision=7)
+    wait([producer.send(1)])
+    if is_dropped:
+        del producer
+        gc.collect()
+        eventually(lambda: "may be lost" in caplog.text)
+    client.close()
+    assert caplog.text.count("values from number 1 on may be lost") == 1
+    assert "conflict" in caplog.text
+
+
+def test_a_failure_that_was_raised_is_not_logged(client: Client, caplog: pytest.LogCaptureFixture) -> None:
+    producer = client.producer(if_last_revision=7)
+    producer.send(1)
+    with pytest.raises(ConflictError):
+        producer.flush()
+    client.close()
+    assert "producer" not in caplog.text
+
+
+def test_a_decision_says_whether_it_is_a_repeat_and_is_otherwise_the_same(client: Client) -> None:
+    for call in (
+        partial(client.propose, 1, id="one"),
+        lambda: client.propose_many([1, 2], id="many")[-1],
+        lambda: client.stream("ann").append(1, if_version=0, id="stream")[0],
+        lambda: send_all(client, [1], id="producer")[0].result(),
+    ):
+        first, second = call(), call()
+        assert (first.is_repeat, second.is_repeat, deepcopy(second).is_repeat) == (False, True, True)
+        assert (first, repr(first)) == (second, repr(second))
+    assert not any(entry.is_repeat for entry in client.log())
 
 
 def test_a_producer_with_the_same_id_resumes_and_notices_a_changed_value(client: Client) -> None:

@@ -153,3 +153,22 @@ def test_nothing_is_sent_to_a_cluster_that_is_not_finalized(monkeypatch):
     with pytest.raises(RejectedError, match=r"if_last_revision requires redpaxos 0\.7, but the cluster runs as 0\.6"):
         task.take()
     assert not any(isinstance(message, SubmitAppend) for _, message in rig.sent())
+
+
+@pytest.mark.parametrize(
+    ("is_node_repeat", "answered", "is_repeat"),
+    [
+        (False, ["first", "second"], False),
+        (True, ["first", "second"], True),
+        (True, ["second"], False),  # The first attempt may have appended the entries.
+        (False, ["other", "first", "second"], True),  # Another call of this client has proposed them.
+    ],
+)
+def test_a_call_is_a_repeat_only_if_none_of_its_attempts_can_have_appended(is_node_repeat, answered, is_repeat):
+    call = Call()
+    call.engine.loop.cancel(call.task)
+    task = call.start(call.engine.commit_append(PAIR, TIMEOUT))
+    numbers = {"other": call.first, "first": call.asked(), "second": call.retry()}
+    attempts = tuple(numbers[name] for name in answered)
+    call.receive("n2", Outcome("r", OutcomeKind.DONE, ENTRIES, "", "", attempts, is_repeat=is_node_repeat))
+    assert task.take() == (ENTRIES, is_repeat)

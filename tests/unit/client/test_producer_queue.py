@@ -12,6 +12,7 @@ from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import Entry
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.producer_queue import ProducerQueue
+from redpaxos.rpc.producer_record import UnverifiedError
 from redpaxos.transport.base import TransportDownError
 from tests.unit.client.rig import Rig
 
@@ -24,7 +25,8 @@ class Sender(Rig):
     def __init__(self):
         super().__init__()
         self.names("n1", "n1")
-        self.queue = ProducerQueue(self.engine, "p", None, TIMEOUT)
+        self.queue = ProducerQueue(self.engine, "p", None, TIMEOUT, is_id_generated=True)
+        self.run_pass(self.queue.open)
         self.futures = []
 
     def send(self, *texts):
@@ -89,9 +91,12 @@ def test_a_producer_resumes_after_an_earlier_batch_that_is_shorter_or_longer():
     sender.send(b"1", b"2")
     sender.commit(*sender.batches(), b"1")
     (second,) = sender.batches()
-    assert (second.append.id, second.append.values) == ("p#2", (b"2",))
+    assert (second.append.id, second.append.values) == ("p#2", (b"0",))
+    assert second.append.if_last_revision == 0  # It only looks up the id, because another producer is ahead.
     sender.commit(second, b"2", b"3")
     sender.send(b"3", b"4")
+    (lookup,) = sender.batches()
+    sender.receive("n1", Outcome("p#4", OutcomeKind.CONFLICT, (), "", "", (lookup.attempt,), last_revision=3))
     (third,) = sender.batches()
     assert (third.append.id, third.append.values) == ("p#4", (b"4",))
 
@@ -101,7 +106,7 @@ def test_an_abandoned_producer_finishes_only_the_batch_in_flight():
     sender.send(b"1")
     sender.send(b"2")
     sender.queue.abandon()
-    assert not sender.engine.producer_tasks
+    assert not sender.engine.producers
     sender.commit(*sender.batches(), b"1")
     assert sender.errors() == [type(None), NotDoneError]
     assert sender.batches() == []
@@ -116,11 +121,24 @@ def test_a_cluster_that_is_not_finalized_rejects_the_whole_batch(monkeypatch):
     assert sender.errors() == [RejectedError, RejectedError]
 
 
-@pytest.mark.parametrize(("middle", "last_error"), [(b"2", type(None)), (b"0", IdUsedError)])
-def test_a_resumed_producer_compares_its_values_with_a_trimmed_batch_of_another_length(middle, last_error):
+@pytest.mark.parametrize(("middle", "error"), [(b"2", type(None)), (b"0", IdUsedError)])
+def test_a_resumed_producer_compares_its_values_with_a_trimmed_batch_of_another_length(middle, error):
     sender = Sender()
     sender.send(b"1")
     sender.send(middle, b"3")
     (first,) = sender.batches()
     sender.commit(first, *map(trimmed_value, trimmed_values((b"1", b"2", b"3"))))
-    assert sender.errors() == [type(None), type(None), last_error]
+    assert sender.errors() == [type(None), error, error]
+
+
+@pytest.mark.parametrize("is_flushed", [True, False])
+def test_values_that_end_inside_a_trimmed_batch_are_not_confirmed(is_flushed):
+    sender = Sender()
+    sender.send(b"1", b"2")
+    sender.commit(*sender.batches(), *map(trimmed_value, trimmed_values((b"1", b"2", b"3"))))
+    assert not sender.futures[1].done()
+    if is_flushed:
+        sender.run_pass(partial(sender.queue.notify_flushed, Reply()))
+    else:
+        sender.wait(TIMEOUT)
+    assert sender.errors() == [type(None), UnverifiedError]

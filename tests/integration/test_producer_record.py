@@ -1,0 +1,254 @@
+"""A producer id resumes exactly for as long as it is in use, and appends nothing if it cannot tell how far it got."""
+
+import asyncio
+from collections.abc import Iterator
+from concurrent.futures import wait
+
+import pytest
+
+import redpaxos.asyncio
+from redpaxos import Client, ConflictError, IdUsedError, OutcomeUnknownError, RejectedError
+from redpaxos.admin.backup.restore import restore_backup
+from redpaxos.client import thread_of
+from redpaxos.paxos.machines.kv.messages import SetQuota
+from redpaxos.paxos.settings import Settings
+from redpaxos.rpc.survey import Limits, survey
+from redpaxos.testing import LocalCluster
+from tests.cli.test_backup_streams import backup_of, running
+from tests.integration.cluster import eventually
+from tests.integration.test_producer import send_all, values_in
+
+KEY = "redpaxos/producer/p"
+DAY_SECONDS = 24 * 60 * 60
+EXPIRING = Settings(duplicate_window_days=8 / DAY_SECONDS)
+
+
+@pytest.fixture
+def client() -> Iterator[Client]:
+    with LocalCluster("memory") as nodes:
+        yield nodes.connect()
+
+
+@pytest.fixture
+def forgetful(monkeypatch: pytest.MonkeyPatch) -> Iterator[Client]:
+    """A client of nodes that drop trimmed ids immediately. Records last a day, as if their ids stayed in use."""
+    report_window(monkeypatch, DAY_SECONDS)
+    with LocalCluster("memory", settings=Settings(duplicate_window_days=0.001 / DAY_SECONDS)) as nodes:
+        yield nodes.connect()
+
+
+def report_window(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
+    async def fixed_survey(_: object) -> Limits:
+        return Limits(seconds, None)
+
+    monkeypatch.setattr("redpaxos.rpc.producer_record.survey", fixed_survey)
+
+
+def await_expiry(client: Client, batch_id: str) -> None:
+    """Trim the whole log, and wait until this id is free again."""
+
+    def is_used() -> bool:
+        try:
+            client.propose("lookup", id=batch_id, if_last_revision=0)
+        except ConflictError:
+            return False
+        except IdUsedError:
+            return True
+        raise AssertionError("the log is empty")
+
+    client.trim(client.end_revision())
+    eventually(lambda: not is_used())
+
+
+def position(client: Client, **options: object) -> int:
+    with client.producer(id="p", **options) as producer:
+        return producer.resume()
+
+
+def test_resume_skips_the_appended_values_and_keeps_the_conditions(client: Client) -> None:
+    for expected in (0, 3, 6):
+        with client.producer(id="p", stream="ann", if_version=0, if_last_revision=0) as producer:
+            assert producer.resume() == expected
+            futures = [producer.send(number) for number in range(expected, expected + 3)]
+            with pytest.raises(RejectedError, match="before the producer's first send"):
+                producer.resume()
+        assert not any(future.result().is_repeat for future in futures)
+    send_all(client, range(10), id="p", stream="ann")
+    assert values_in(client) == list(range(10))
+    with pytest.raises(IdUsedError, match="different stream"):
+        position(client)
+
+
+def test_a_task_resumes(client: Client) -> None:
+    async def main() -> None:
+        async with redpaxos.asyncio.Client(client).producer(id="p") as producer:
+            await producer.send(await producer.resume())
+
+    send_all(client, range(3), id="p")
+    asyncio.run(main())
+    assert values_in(client) == list(range(4))
+
+
+def test_batches_that_the_record_lacks_are_counted(client: Client) -> None:
+    client.propose_many([0, 1], id="p#1")
+    assert position(client) == 2
+    client.propose_many([2, 3, 4], id="p#3")
+    client.trim(6)
+    assert position(client) == 5
+
+
+def test_a_resumed_producer_does_not_send_its_old_values(client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    values = [f"{number:10000}" for number in range(40)]
+    with client.producer(id="p") as producer:
+        for value in values:
+            producer.send(value).result()
+    transport = thread_of(client).transport
+    publish, sizes = transport.publish, []
+    monkeypatch.setattr(transport, "publish", lambda to, payload: (sizes.append(len(payload)), publish(to, payload)))
+    send_all(client, values, id="p")
+    assert 0 < sum(sizes) < sum(map(len, values))
+
+
+def test_the_record_lasts_for_the_window_and_every_use_renews_it(client: Client) -> None:
+    send_all(client, range(3), id="p")
+    assert 29 * DAY_SECONDS < client.kv.ttl(KEY) <= 30 * DAY_SECONDS
+    for values in (range(3), []):
+        revision = client.kv.get(KEY).revision
+        send_all(client, values, id="p")
+        assert client.kv.get(KEY).revision > revision
+
+
+def test_a_short_lived_producer_without_an_id_leaves_no_key(client: Client) -> None:
+    send_all(client, range(3))
+    assert not list(client.kv.items(""))
+
+
+def test_a_full_cluster_keeps_records(client: Client) -> None:
+    client.kv.call(SetQuota(1), 10)
+    send_all(client, range(3), id="p")
+    assert client.kv.get(KEY) is not None
+
+
+def test_a_damaged_record_stops_the_producer(client: Client) -> None:
+    client.kv.put(KEY, "something else")
+    with pytest.raises(RejectedError, match="is not a producer's record"):
+        send_all(client, [1], id="p")
+    assert values_in(client) == []
+
+
+def test_a_producer_that_is_behind_does_not_lower_the_record(client: Client) -> None:
+    with client.producer(id="p") as behind:
+        behind.send(0).result()
+        send_all(client, range(5), id="p")
+        record = client.kv.get(KEY)
+    assert client.kv.get(KEY) == record
+
+
+@pytest.mark.slow
+def test_the_survey_finds_the_settings_of_the_nodes() -> None:
+    with LocalCluster("memory", settings=Settings(duplicate_window_days=0, value_bytes=1000)) as nodes:
+        client = nodes.connect()
+        send_all(client, range(3), id="p")
+        thread = thread_of(client)
+        assert thread.run(survey, thread.engine.connection) == (float("inf"), 1000)
+        assert client.kv.ttl(KEY) == float("inf")
+
+
+@pytest.mark.slow
+def test_values_whose_ids_have_expired_are_recognized(forgetful: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("redpaxos.client.producer._WAITING_COUNT", 10)
+    monkeypatch.setattr("redpaxos.rpc.producer_record._CHECKPOINT_COUNT", 4)
+    options = {"id": "p", "stream": "ann", "if_version": 0}
+    with forgetful.producer(**options) as producer:
+        for number in range(100):
+            producer.send(number).result()
+    await_expiry(forgetful, "p#100")
+    for values, error in [([*range(40), "changed", *range(41, 110)], IdUsedError), (range(99), OutcomeUnknownError)]:
+        producer = forgetful.producer(**options)
+        futures = []
+        with pytest.raises(error), producer:
+            futures.extend(map(producer.send, values))
+        wait(futures)
+        assert all(future.exception() for future in futures[40 if error is IdUsedError else 98 :])
+    with pytest.raises(IdUsedError, match="different stream"):
+        send_all(forgetful, range(110), id="p")
+    assert forgetful.end_revision() == 101
+    entries = [future.result() for future in send_all(forgetful, range(110), **options)]
+    assert [(entry.value, entry.is_repeat) for entry in entries] == [(number, number < 100) for number in range(110)]
+    assert [(entry.version, entry.value) for entry in forgetful.log(None)] == [(n + 1, n) for n in range(100, 110)]
+    assert position(forgetful, stream="ann") == 110
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_sent_again", [False, True])
+def test_a_digest_that_was_trimmed_away_is_restored_by_sending_the_values(
+    forgetful: Client, is_sent_again: bool
+) -> None:
+    forgetful.propose_many([0, 1, 2], id="p#1")
+    with pytest.MonkeyPatch.context() as patch:
+        # These nodes would drop the id of a batch that is really trimmed.
+        patch.setattr("redpaxos.rpc.producer_record.has_joint_digest", lambda _: True)
+        assert position(forgetful) == 3
+    if is_sent_again:
+        send_all(forgetful, range(3), id="p")
+    await_expiry(forgetful, "p#1")
+    if is_sent_again:
+        send_all(forgetful, range(4), id="p")
+    else:
+        with pytest.raises(OutcomeUnknownError, match="no digest"):
+            send_all(forgetful, range(4), id="p")
+    assert position(forgetful) == forgetful.end_revision() - 1 == 3 + is_sent_again
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("was_closed", [False, True])
+def test_a_record_that_is_older_than_the_window_is_trusted_only_if_its_producer_was_closed(
+    forgetful: Client, monkeypatch: pytest.MonkeyPatch, was_closed: bool
+) -> None:
+    send_all(forgetful, [0], id="p")
+    if not was_closed:
+        with pytest.raises(KeyboardInterrupt), forgetful.producer(id="p") as producer:  # noqa: PT012
+            producer.resume()
+            raise KeyboardInterrupt
+        forgetful.propose_many([1], id="p#2")
+    await_expiry(forgetful, "p#1" if was_closed else "p#2")
+    eventually(lambda: forgetful.kv.ttl(KEY) < DAY_SECONDS - 0.5)
+    report_window(monkeypatch, 0.5)
+    if was_closed:
+        assert position(forgetful) == 1
+    else:
+        with pytest.raises(OutcomeUnknownError, match="at least 1 values"):
+            send_all(forgetful, range(3), id="p")
+        assert forgetful.end_revision() == 3
+
+
+@pytest.mark.slow
+def test_an_open_producer_keeps_its_record_and_an_unused_record_expires() -> None:
+    with LocalCluster("memory", settings=EXPIRING) as nodes:
+        client = nodes.connect()
+        with client.producer() as producer:
+            producer.send(0).result()
+            await_expiry(client, f"{producer.id}#1")
+        send_all(client, range(2), id=producer.id)
+        assert client.end_revision() == 3
+        eventually(lambda: not list(client.kv.items("")))
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+def test_a_producer_resumes_from_a_restored_backup(redis_server, tmp_path) -> None:
+    settings = {"duplicate_window_days": 8 / DAY_SECONDS}
+    with (
+        running(redis_server, tmp_path / "old", **settings) as (_, client),
+        client.producer(id="p", timeout=60) as producer,
+    ):
+        wait([producer.send(number) for number in range(5)])
+        await_expiry(client, "p#1")
+        producer.send(5).result()
+        backup = backup_of(client)
+        producer.send(6)
+    with running(redis_server, tmp_path / "new") as (_, client):
+        restore_backup(client, backup, timeout=60)
+        send_all(client, range(8), id="p")
+        assert [(entry.revision, entry.value) for entry in client.log(None)] == [(6, 5), (7, 6), (8, 7)]
