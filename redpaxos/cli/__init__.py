@@ -12,6 +12,7 @@ Commands import slow modules lazily, so that `--help` and usage errors are fast.
     input              reads values from an argument or from standard input
     json_lines         reads values from a JSON Lines file
     line_import        appends those values to the log, for `propose --lines`
+    pipes              reads a pipe, and lets a failure end the wait
     output             prints results as text or JSON, and escapes terminal control characters
     exit_codes         maps an exception to an exit code and a one-line message
     demo/              shows how three nodes survive the loss of their leader

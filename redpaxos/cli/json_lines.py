@@ -14,6 +14,21 @@ from redpaxos.support.text import has_byte_order_mark, shortened
 
 _LINE_CHARACTERS = 16 * 1024 * 1024
 """No cluster accepts a value of this size, so a longer line is not read in full."""
+_ARRAY_ADVICE = "to append each element of a JSON array, convert it to JSON Lines first, as jq -c '.[]' does"
+# The first bytes of compressed files, and the commands that unpack them. No JSON text begins with any of these.
+_UNPACKERS = {
+    b"\x1f\x8b": "gzip -dc",
+    b"BZh": "bzip2 -dc",
+    b"\xfd7zX": "xz -dc",
+    b"\x28\xb5\x2f\xfd": "zstd -dc",
+    b"\x04\x22\x4d\x18": "lz4 -dc",
+    b"PK\x03\x04": "unzip -p",
+}
+
+
+def array_advice(beginning: str) -> str:
+    """Return advice to add to a message, if the input's first value begins like an array."""
+    return f"; {_ARRAY_ADVICE}" if beginning.lstrip("\ufeff \t").startswith("[") else ""
 
 
 class LineError(Exception):
@@ -25,17 +40,20 @@ def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
     buffered: Any = stream if isinstance(stream, io.BufferedReader) else io.BufferedReader(stream)
     text = None
     number = 1
+    is_first = True
     try:
         text = _decoded(buffered)
         for number in count(1):
             line = text.readline(_LINE_CHARACTERS)
             if not line:
                 return
-            if len(line) == _LINE_CHARACTERS:
-                raise LineError(f"line {number} is too long: {SIZE_LIMIT}")
-            # Concatenated files have a byte order mark at the start of each part.
-            if content := line.lstrip("\ufeff").strip():
-                yield number, _value(content, number)
+            try:
+                value = _value_in(line, number)
+            except LineError as error:
+                raise LineError(f"{error}{array_advice(line) if is_first else ''}") from error
+            if value is not None:
+                is_first = False
+                yield number, value
     except OSError as error:
         raise LineError(f"cannot read line {number}: {error.strerror}") from error
     except UnicodeDecodeError as error:
@@ -51,12 +69,22 @@ def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
 def _decoded(stream: io.BufferedReader) -> io.TextIOWrapper:
     """Return the stream as text. Invalid characters become surrogates, so that the error can name their line."""
     head = stream.peek(4)[:4]
+    for magic, command in _UNPACKERS.items():
+        if head.startswith(magic):
+            raise LineError(f"the input is compressed: pipe it through {command} into --lines -, with an --id")
     encoding = json.detect_encoding(head) if has_byte_order_mark(head) else "utf-8"
     errors = "surrogateescape" if encoding.startswith("utf-8") else "surrogatepass"
     return io.TextIOWrapper(stream, encoding, errors)
 
 
-def _value(content: str, number: int) -> Raw:
+def _value_in(line: str, number: int) -> Raw | None:
+    """Return the line's JSON text, or None if the line is blank."""
+    if len(line) == _LINE_CHARACTERS:
+        raise LineError(f"line {number} is too long: {SIZE_LIMIT}")
+    # Concatenated files have a byte order mark at the start of each part.
+    content = line.lstrip("\ufeff").strip()
+    if not content:
+        return None
     if "\0" in content:
         raise LineError(f"line {number} has NUL bytes, like UTF-16 without a byte order mark: save it as UTF-8")
     try:

@@ -7,20 +7,34 @@ import sys
 from collections import deque
 from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from contextlib import closing, contextmanager, nullcontext
+from contextlib import closing, contextmanager, nullcontext, suppress
 from pathlib import Path
-from typing import BinaryIO
+from typing import BinaryIO, NamedTuple
 
 import click
+from msgspec import Raw
 
 from redpaxos.cli.exit_codes import ExitCode, exit_code_of, say
-from redpaxos.cli.json_lines import LineError, read_values
+from redpaxos.cli.json_lines import LineError, array_advice, read_values
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_result
-from redpaxos.client import thread_of
+from redpaxos.cli.pipes import interruptible
+from redpaxos.client import Client, thread_of
 from redpaxos.client.producer import ID_CHARACTERS, Producer
 from redpaxos.decisions import Decision
-from redpaxos.errors import IdUsedError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.errors import ConflictError, IdUsedError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.paxos.settings import Settings
+from redpaxos.rpc.producer_record import UnverifiedError
+from redpaxos.rpc.survey import survey
+
+_UNREACHABLE_REVISION = 2**62 - 1
+
+
+class _Contents(NamedTuple):
+    """What the check of a file has found."""
+
+    value_count: int
+    largest_bytes: int
 
 
 class _Tally:
@@ -36,24 +50,36 @@ class _Tally:
         self._start_revision = start_revision  # Entries below it are from an earlier run.
         self._advance = advance
 
-    def collect(self, *, waits: bool = False) -> None:
-        """Count the pending lines that are committed, in order, and stop at the first that failed.
-
-        With `waits`, wait for the lines that are still in flight. Otherwise stop at the first of them.
-        """
+    def collect(self) -> None:
+        """Count the pending lines that are committed, in order, and stop at the first that is in flight or failed."""
         while self.pending:
             _, future = self.pending[0]
-            if not (waits or future.done()) or future.exception() is not None:
+            if not future.done() or future.exception() is not None:
                 return
             self.pending.popleft()
-            self.last_revision = future.result().revision
-            self.last_version = future.result().version
-            self.first_revision = self.first_revision or self.last_revision
-            if self.last_revision < self._start_revision:
+            entry = future.result()
+            # A line whose id has expired may have revision 0.
+            self.last_revision = entry.revision or None
+            self.last_version = entry.version
+            if not self.appended_count + self.skipped_count:
+                self.first_revision = self.last_revision
+            if entry.revision < self._start_revision:
                 self.skipped_count += 1
             else:
                 self.appended_count += 1
             self._advance()
+
+    def check(self) -> None:
+        """Count the committed lines, and raise the error of the first line that failed."""
+        self.collect()
+        if self.pending and self.pending[0][1].done():
+            self.pending[0][1].result()
+
+    def failed_lines(self, error: RedpaxosError) -> tuple[int, int]:
+        """Return the first uncommitted line, and the last line that has failed with the same kind of error."""
+        first, _ = self.pending[0]
+        same = (line for line, future in self.pending if future.done() and type(future.exception()) is type(error))
+        return first, max(same, default=first)
 
 
 def import_lines(
@@ -75,7 +101,7 @@ def import_lines(
         raise click.BadParameter(f"with --lines it has at most {ID_CHARACTERS} characters", param_hint="--id")
     with _open(path) as stream:
         is_file = path != "-" and Path(path).is_file()
-        total = _checked_count(stream) if is_file else None
+        contents = _checked_contents(stream) if is_file else None
         with cluster.connect() as client:
             start_revision = client.end_revision(needs_quorum=True, timeout=timeout)
             if import_id is None and is_file:
@@ -84,6 +110,8 @@ def import_lines(
                 import_id = secrets.token_hex(16)
                 say(f"if this import stops, resume it with --id {import_id}")  # Print now, in case of a kill.
             resume = f"repeat the command with --id {import_id} to resume without duplicates"
+            if contents is not None:
+                _check_sizes(stream, contents, client, import_id, stream_name, timeout=timeout)
             producer = client.producer(
                 id=import_id,
                 stream=stream_name,
@@ -92,14 +120,18 @@ def import_lines(
                 timeout=timeout,
             )
             try:
-                with _progress_bar(total) as advance:
+                with _progress_bar(contents.value_count if contents else None) as advance:
                     tally = _Tally(start_revision, advance)
-                    _send_all(stream, producer, tally)
+                    _send_all(stream if is_file else interruptible(stream, tally.check), producer, tally)
             except KeyboardInterrupt:
                 say(f"interrupted: {resume}")
                 raise
             except LineError as error:
-                say(f"{error}; the lines before it are in the log: correct it, and {resume}")
+                tally.collect()
+                if tally.appended_count + tally.skipped_count:
+                    say(f"{error}; the lines before it are in the log: correct it, and {resume}")
+                else:
+                    say(f"{error}; nothing was appended")
                 return ExitCode.USAGE
             except RedpaxosError as error:
                 tally.collect()
@@ -107,8 +139,10 @@ def import_lines(
                 is_other_stream = isinstance(error, IdUsedError) and error.decision.stream != (stream_name or "")
                 if is_other_stream:
                     say(f"{error}; resume with the same --stream, or choose another --id to import all lines")
+                elif tally.pending:
+                    say(_failure(error, tally.failed_lines(error), import_id, where, resume))
                 else:
-                    say(_failure(error, tally.pending[0][0], import_id, where, resume) if tally.pending else str(error))
+                    say(str(error))
                 return exit_code_of(error) or ExitCode.NOT_DONE
     _print_summary(tally, import_id, stream_name, as_json=as_json)
     return ExitCode.DONE
@@ -124,14 +158,56 @@ def _open(path: str) -> Iterator[BinaryIO]:
         yield stream
 
 
-def _checked_count(file: BinaryIO) -> int:
-    """Validate and count the values, then rewind. All lines are checked first because appends cannot be undone."""
+def _checked_contents(file: BinaryIO) -> _Contents:
+    """Validate and measure the values, then rewind. All lines are checked first because appends cannot be undone."""
+    value_count = 0
+    largest_bytes = 0
     try:
-        total = sum(1 for _ in read_values(file))
+        for _, value in read_values(file):
+            value_count += 1
+            largest_bytes = max(largest_bytes, len(value))
     except LineError as error:
         raise click.BadParameter(f"{error}; nothing was appended", param_hint="--lines") from error
     file.seek(0)
-    return total
+    return _Contents(value_count, largest_bytes)
+
+
+def _check_sizes(
+    file: BinaryIO, contents: _Contents, client: Client, import_id: str, stream_name: str | None, *, timeout: float
+) -> None:
+    """Raise RejectedError if a line that is not imported yet exceeds the nodes' size limit. Otherwise rewind."""
+    limit_bytes = _size_limit(client, contents.largest_bytes, timeout)
+    if contents.largest_bytes <= limit_bytes:
+        return
+    # The limit may have been higher when earlier lines were imported.
+    with client.producer(id=import_id, stream=stream_name, timeout=timeout) as producer:
+        imported_count = producer.resume()
+    with closing(read_values(file)) as values:
+        for index, (number, value) in enumerate(values):
+            if index >= imported_count and len(value) > limit_bytes:
+                problem = f"line {number} has {len(value)} bytes, more than the nodes' value_bytes allows"
+                advice = _advice_on(value) if contents.value_count == 1 else ""
+                raise RejectedError(f"{problem}; nothing was appended{advice}")
+    file.seek(0)
+
+
+def _size_limit(client: Client, largest_bytes: int, timeout: float) -> int:
+    """Return the nodes' size limit. If they do not report it, return `largest_bytes`, or less if that is too large."""
+    thread = thread_of(client)
+    if limit_bytes := thread.run(survey, thread.engine.connection).value_bytes:
+        return limit_bytes
+    if largest_bytes > Settings().value_bytes:
+        # The nodes check the size before the condition, which never holds.
+        try:
+            with suppress(ConflictError, OutcomeUnknownError):
+                client.propose("x" * (largest_bytes - 2), if_last_revision=_UNREACHABLE_REVISION, timeout=timeout)
+        except RejectedError:
+            return largest_bytes - 1
+    return largest_bytes
+
+
+def _advice_on(value: Raw) -> str:
+    return array_advice(chr(memoryview(value)[0]))
 
 
 def _id_of_file(path: str) -> str:
@@ -146,11 +222,16 @@ def _id_of_file(path: str) -> str:
 
 
 def _send_all(stream: BinaryIO, producer: Producer, tally: _Tally) -> None:
+    """Send the lines. An input that consists of one array is valid, but is probably not meant as one value."""
+    advice = ""
     with producer, closing(read_values(stream)) as values:
-        for number, value in values:
+        for index, (number, value) in enumerate(values):
+            advice = "" if index else _advice_on(value)
             tally.pending.append((number, producer.send(value)))
             tally.collect()
-        tally.collect(waits=True)
+    tally.collect()
+    if advice and tally.appended_count:
+        say(f"warning: the only line is an array, which was appended as one value{advice}")
 
 
 @contextmanager
@@ -168,12 +249,21 @@ def _progress_bar(total: int | None) -> Iterator[Callable[[], None]]:
         yield lambda: progress.advance(task)
 
 
-def _failure(error: RedpaxosError, line: int, import_id: str, where: str, resume: str) -> str:
-    """Return the error message for an import whose first uncommitted line is `line`."""
+def _failure(error: RedpaxosError, lines: tuple[int, int], import_id: str, where: str, resume: str) -> str:
+    """Return the error message for an import. `lines` are the first and the last line that the error applies to."""
+    line, last_line = lines
     if isinstance(error, IdUsedError):
         problem = f"line {line} differs from revision {error.decision.revision}, which was imported in its place"
+        if last_line > line or not error.decision.revision:
+            which = f"one of the lines {line} to {last_line}" if last_line > line else f"line {line}"
+            problem = f"{which} differs from the value that was imported in its place"
         advice = "restore the file to resume, or choose another --id to import all of its lines"
         return f"{problem} with id {import_id}; nothing was appended: {advice}"
+    if isinstance(error, UnverifiedError):
+        advice = "give the whole input without pauses, or import the missing lines with another --id"
+        return (
+            f"it is unknown what was imported from line {line} on, so nothing was appended ({error.problem}): {advice}"
+        )
     if isinstance(error, OutcomeUnknownError):
         return f"the outcome from line {line} on is unknown, because {where} did not answer in time: {resume}"
     stopped = f"stopped at line {line}: {error}"

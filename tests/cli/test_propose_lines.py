@@ -1,6 +1,9 @@
 """`propose --lines` imports a file once, however often it is stopped, and `--if-last-revision` guards an append."""
 
+import bz2
+import gzip
 import json
+import lzma
 import os
 import pty
 import subprocess
@@ -14,8 +17,11 @@ from typing import Any
 import pytest
 
 from redpaxos.cli.json_lines import LineError, read_values
+from redpaxos.paxos.settings import Settings
+from redpaxos.rpc.survey import Limits
 from redpaxos.testing import LocalCluster
 from tests.cli.conftest import Redpaxos, said
+from tests.integration.test_producer_record import EXPIRING, await_expiry
 from tests.servers import RedisServer
 
 TEXT = '{"name": "Zoë"}\n"a\u2028b"\n12345678901234567890.0\n'
@@ -112,8 +118,98 @@ def test_a_file_is_checked_first_and_a_stream_stops_at_its_bad_line(
 def test_a_line_that_the_nodes_reject_is_named(propose: Redpaxos, nodes: LocalCluster, file: Path) -> None:
     file.write_text(f'1\n"{"x" * 1_100_000}"\n3\n')
     result = propose("--lines", str(file))
+    assert (result.exit_code, values_in(nodes)) == (3, [])
+    assert "line 2 has 1100002 bytes" in said(result)
+    result = propose("--lines", "-", input=file.read_text())
     assert (result.exit_code, values_in(nodes)) == (3, [1])
-    assert "stopped at line 2" in said(result)
+    assert "stopped at line 2" in result.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.parametrize("is_reported", [True, False])
+def test_the_size_limit_is_that_of_the_nodes(
+    redpaxos: Redpaxos, redis_server: RedisServer, file: Path, monkeypatch: pytest.MonkeyPatch, is_reported: bool
+) -> None:
+    async def survey_of_old_nodes(_: object) -> Limits:
+        return Limits(None, None)
+
+    if not is_reported:
+        monkeypatch.setattr("redpaxos.cli.line_import.survey", survey_of_old_nodes)
+    with LocalCluster(redis_server.unix_url, settings=Settings(value_bytes=1_200_000)) as nodes:
+        command = "propose", "--cluster", nodes.name, "--redis", redis_server.unix_url, "--lines", str(file)
+        for size_bytes, exit_code, count in [(1_200_001, 3, 0), (1_200_000, 0, 2)]:
+            file.write_text(f'1\n"{"x" * (size_bytes - 2)}"\n')
+            assert (redpaxos(*command).exit_code, len(values_in(nodes))) == (exit_code, count)
+
+
+@pytest.mark.parametrize(
+    ("content", "advice"),
+    [
+        (gzip.compress(b"1\n", mtime=0), "gzip -dc"),
+        (bz2.compress(b"1\n"), "bzip2 -dc"),
+        (lzma.compress(b"1\n"), "xz -dc"),
+        (b"\n" + json.dumps([{"a": 1}, {"a": 2}], indent=2).encode(), "JSON array"),
+        (b'[{"a": 1},\n{"a": 2}]', "JSON array"),
+    ],
+    ids=["gzip", "bzip2", "xz", "indented", "wrapped"],
+)
+def test_a_file_of_another_format_gets_advice(redpaxos: Redpaxos, file: Path, content: bytes, advice: str) -> None:
+    file.write_bytes(content)
+    result = redpaxos("propose", "--cluster", "none", "--redis", "unix:///nonexistent", "--lines", str(file))
+    assert result.exit_code == 2
+    assert advice in said(result)
+
+
+@pytest.mark.server
+def test_a_single_array_is_one_value_with_a_warning(propose: Redpaxos, nodes: LocalCluster, file: Path) -> None:
+    file.write_text("[1, 2]")
+    assert "the only line is an array" in propose("--lines", str(file)).stderr
+    file.write_text("[1, 2]\n[3]\n")
+    assert propose("--lines", str(file)).stderr == ""
+    assert values_in(nodes) == [[1, 2], [3]]
+
+
+@pytest.mark.server
+def test_a_changed_or_missing_line_is_noticed_after_a_trim(propose: Redpaxos, nodes: LocalCluster, file: Path) -> None:
+    client = nodes.connect()
+    client.propose_many([1, 2, 3, 4], id="orders.jsonl#1")
+    client.trim(5)
+    for text, exit_code, message in [("1\n7\n3\n4\n5\n", 3, "one of the lines 2 to 4"), ("1\n7\n", 5, "from line 2")]:
+        file.write_text(text)
+        result = propose("--lines", str(file))
+        assert (result.exit_code, client.end_revision()) == (exit_code, 5)
+        assert message in said(result)
+
+
+@pytest.mark.slow
+@pytest.mark.server
+def test_an_import_skips_lines_whose_ids_have_expired(
+    redpaxos: Redpaxos, redis_server: RedisServer, file: Path
+) -> None:
+    with LocalCluster(redis_server.unix_url, settings=EXPIRING) as nodes:
+        command = "propose", "--cluster", nodes.name, "--redis", redis_server.unix_url, "--lines", str(file)
+        client = nodes.connect()
+        file.write_text("1\n2\n3\n")
+        with client.producer(id=file.name) as producer:  # It keeps the id in use, however slow the machine is.
+            producer.resume()
+            redpaxos(*command)
+            await_expiry(client, f"{file.name}#1")
+            file.write_text("1\n2\n3\n4\n")
+            summary = json.loads(redpaxos(*command, "-o", "json").stdout)
+        assert (summary["skipped"], summary["appended"], summary["last_revision"]) == (3, 1, 4)
+
+
+@pytest.mark.slow
+@pytest.mark.server
+def test_an_import_from_an_idle_pipe_exits_when_a_line_fails(arguments: list[str]) -> None:
+    command = [sys.executable, "-m", "redpaxos", *arguments, "--lines", "-", "--id", "a", "--if-last-revision", "9"]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stderr=subprocess.PIPE, bufsize=0) as process:
+        process.stdin.write(b"1\n")
+        assert process.wait(120) == 3
+        assert process.stderr.read().splitlines() == [
+            b"redpaxos: stopped at line 1: conflict: the log's last revision is 0, not 9"
+        ]
 
 
 @pytest.mark.server

@@ -82,9 +82,13 @@ def propose(
 
     --lines appends one JSON value for each line, in order, and ignores blank lines. Repeat the command to resume: it
     skips the lines that were imported with the same --id, which defaults to the file's name, and exits with 3 if one of
-    them has changed. An invalid line exits with 2, for a file before anything is appended. With a condition, it stops
-    as soon as another writer appends. With -o json, prints id, appended, skipped, first_revision and last_revision, and
-    for a stream also stream and last_version.
+    them has changed. The cluster remembers an import for duplicate_window_days (default 30) after its last run. If it
+    cannot tell what was imported, nothing is appended, and the command exits with 5.
+
+    An invalid line exits with 2, and one above the nodes' size limit with 3. In a file, both are found before anything
+    is appended. With a condition, the import stops as soon as another writer appends. With -o json, prints id,
+    appended, skipped, first_revision and last_revision, and for a stream also stream and last_version. The revision of
+    a line whose id has expired may be null.
     """
     from redpaxos.paxos.groups import LOG
 
