@@ -175,7 +175,7 @@ def test_a_decision_says_whether_it_is_a_repeat_and_is_otherwise_the_same(client
         partial(client.propose, 1, id="one"),
         lambda: client.propose_many([1, 2], id="many")[-1],
         lambda: client.stream("ann").append(1, if_version=0, id="stream")[0],
-        lambda: send_all(client, [1], id="producer")[0].result(),
+        lambda: send_all(client, [1], id="producer")[0].result(timeout=0),
     ):
         first, second = call(), call()
         assert (first.is_repeat, second.is_repeat, deepcopy(second).is_repeat) == (False, True, True)
