@@ -26,7 +26,7 @@ PATTERN_BYTES = 8 * _KIB
 # ---- commands --------------------------------------------------------------------------------------------------------
 
 ANSWER_SECONDS = 3.8
-"""Every command gets a reply within 4 s, because redis-py resends it after 5 s."""
+"""The deadline for a reply, because redis-py resends after 5 s. serving/libraries.py shortens it for some clients."""
 DRAIN_SECONDS = 2.0
 """During shutdown the gateway executes received commands for this long, and then rejects the rest."""
 COMMAND_BYTES = _MIB

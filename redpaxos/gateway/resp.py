@@ -54,6 +54,11 @@ class RequestParser:
         """Whether bytes of another request have arrived."""
         return bool(self.buffer or self._missing_count)
 
+    @property
+    def is_inside_request(self) -> bool:
+        """Whether the start of an incomplete request has already left the buffer."""
+        return bool(self._missing_count)
+
     def next_request(self) -> list[bytes] | None:
         """Return the next request, or None if it is not complete yet.
 

@@ -3,11 +3,13 @@
 import socket
 
 import pytest
+import redis
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.gateway import limits
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.serving import backlog, pipelines
+from tests.gateway.gateways import write_users
 from tests.gateway.test_pipelines import NIL, OK, ONE, ZERO, ask, codes, send
 from tests.integration.cluster import eventually
 
@@ -86,6 +88,36 @@ def test_the_writes_behind_a_lock_that_times_out_are_refused(gateway, python, ho
     first, *replies, last = ask(client, "LOCK job waiter 600000 1", *writes, "UNLOCK job waiter")
     assert (first, codes(replies).count(TRYAGAIN), last) == (NIL, 1, ZERO)
     assert client("INCR", "n") == ONE
+
+
+@pytest.mark.parametrize("arguments", ["0 2000", "9000 -1", "9000 1.5", "9000 2000 extra"])
+@pytest.mark.parametrize("writes", WRITES)
+def test_the_writes_behind_an_invalid_lock_fail_without_asking_for_a_retry(gateway, arguments, writes):
+    client = gateway.raw()
+    first, *replies = ask(client, f"LOCK job me {arguments}", *writes, "UNLOCK job me")
+    (error,) = [reply for reply in replies if reply.startswith(b"-")]
+    assert codes([first, error]) == [b"-ERR", b"-EXECABORT" if "EXEC" in writes else b"-ERR"]
+    assert error.endswith(first.removeprefix(b"-ERR"))
+    assert client("INCR", "n") == ONE
+
+
+def test_the_writes_behind_a_forbidden_lock_fail_without_asking_for_a_retry(start_gateway, holder, tmp_path):
+    users = write_users(tmp_path / "users.toml", default={"password": "one", "keys": [""], "locks": ["job"]})
+    client = start_gateway(users_file=users).raw()
+    client("AUTH", "one")
+    assert codes(ask(client, "LOCK other me 9000 2000", "INCR n")) == [b"-NOPERM", b"-ERR"]
+    assert codes(ask(client, "LOCK job me 9000 1", "INCR n")) == codes([NIL, TRYAGAIN])
+    assert client("INCR", "n") == ONE
+
+
+def test_a_lock_inside_multi_aborts_the_transaction_and_says_why(gateway):
+    client = gateway.redis()
+    pipeline = client.pipeline().execute_command("LOCK", "job", "me", 9000, 2000).incr("n")
+    with pytest.raises(redis.ResponseError, match=r"refuses LOCK after MULTI.*transaction=False"):
+        pipeline.execute_command("UNLOCK", "job", "me").execute()
+    replies = ask(gateway.raw(), "MULTI", "LOCK job me 9000 2000", "INCR n", "EXEC", "INCR n")
+    assert codes(replies) == [b"+OK", b"-ERR", b"+QUEUED", b"-EXECABORT", b"-ERR"]
+    assert client.get("n") is None
 
 
 def test_no_write_of_a_pipeline_beyond_the_read_ahead_runs_without_its_lock(gateway, python, holder, monkeypatch):

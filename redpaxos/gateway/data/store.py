@@ -24,9 +24,6 @@ from redpaxos.rpc.sessions import PendingOperation
 
 T = TypeVar("T")
 
-_WRITE_SECONDS = 0.25
-"""No write starts with less time left than this, because an unknown outcome is worse than a definite failure."""
-
 
 class LoopStore:
     """An async view of one client's key-value store. Every read is linearizable."""
@@ -57,7 +54,7 @@ class LoopStore:
         Raises an error if the command is rejected or not executed, or if its outcome is unknown.
         """
         await self.require_release(caller)
-        seconds = caller.seconds_left(least=_WRITE_SECONDS)
+        seconds = caller.seconds_left(least=caller.write_seconds)
         pending = PendingOperation(KEY_VALUE, encode_query(command), decode_answer, timeout=seconds)
         result: asyncio.Future[KeyValueResult] = self._future_of(pending.reply)
         self._session.submit(pending)

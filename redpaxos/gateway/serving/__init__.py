@@ -8,6 +8,8 @@ monitoring     the probes and the metrics, over HTTP
 connection     the bytes of one connection, and its limits
 backlog        a connection's unanswered requests, and which of them were sent together
 pipelines      what a waiting or failed command means for the commands behind it
+deadlines      how much time each request has left, counted from its arrival
+libraries      the client libraries that need a shorter deadline
 dispatcher     answers one connection's commands
 greetings      the commands about the connection itself: HELLO, AUTH, SELECT, CLIENT, INFO
 transactions   the commands that the embedded Redis runs, alone or between MULTI and EXEC; SCRIPT

@@ -53,10 +53,11 @@ class Backlog:
     @property
     def may_continue(self) -> bool:
         """Whether more of the latest pipeline may still be in flight."""
-        return self.is_paused or (self._has_read_recently and self._read_bytes >= _SEGMENT_BYTES)
+        return self.is_paused or (self.has_read_recently and self._read_bytes >= _SEGMENT_BYTES)
 
     @property
-    def _has_read_recently(self) -> bool:
+    def has_read_recently(self) -> bool:
+        """Whether the next bytes follow the previous ones closely enough to belong to the same pipeline."""
         return time.monotonic() - self._read_at < _PAUSE_SECONDS
 
     @property
@@ -68,7 +69,7 @@ class Backlog:
         """Append received bytes."""
         if not self.received:
             self.is_inline = data[0] != ord("*")
-        is_large_piece = len(data) >= _LARGE_BYTES and self._has_read_recently
+        is_large_piece = len(data) >= _LARGE_BYTES and self.has_read_recently
         if not self.may_continue and not is_large_piece:
             self._breaks.append(self.received)
         self.parser.buffer += data
@@ -113,6 +114,11 @@ class Backlog:
             if not isinstance(request, RefusalError):
                 yield request, end, is_separate
             is_separate = is_separate or end in breaks
+
+    def may_contain(self, command: bytes) -> bool:
+        """Return whether a pending request may have this command name. This is much faster than `look_ahead`."""
+        is_parsed = any(isinstance(request, list) and request[0] == command for request in self.requests)
+        return is_parsed or self.parser.is_inside_request or command in self.parser.buffer.upper()
 
     def _pending(self) -> Iterator[tuple[ParsedRequest, int]]:
         yield from zip(self.requests, self._ends[len(self._ends) - len(self.requests) :], strict=True)

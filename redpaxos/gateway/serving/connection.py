@@ -9,6 +9,7 @@ from typing import cast
 
 from redpaxos.gateway import limits
 from redpaxos.gateway.serving.backlog import Backlog
+from redpaxos.gateway.serving.deadlines import Deadlines
 from redpaxos.gateway.serving.dispatcher import Dispatcher
 from redpaxos.gateway.serving.pipelines import PipelineGuard
 from redpaxos.gateway.serving.shared import GatewayParts
@@ -33,7 +34,8 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self._gone: asyncio.Future[None] = self._loop.create_future()  # Once it is done, only lock releases commit.
         self._backlog = Backlog()
         self._guard = PipelineGuard(self._backlog)
-        self._dispatcher = Dispatcher(parts, self, self._guard, ending=self._ending, gone=self._gone)
+        self._deadlines = Deadlines(self._backlog)
+        self._dispatcher = Dispatcher(parts, self, self._guard, self._deadlines, ending=self._ending, gone=self._gone)
         self._requests = self._backlog.requests
         self._parser = self._backlog.parser
         self._progress_at = 0.0  # When the current group started.
@@ -63,6 +65,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
             return
         if self.answering is None:
             self._guard.note_idle()
+        self._deadlines.note_read(is_full=nbytes == len(self._chunk))
         self._backlog.add(self._chunk[:nbytes])
         if self.answering is None:
             self.answering = self._loop.create_task(self._answer_all())
@@ -71,6 +74,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         if len(self._parser.buffer) > min(limits.READ_AHEAD_BYTES, self._parser.most_bytes):
             self._transport.pause_reading()
             self._backlog.note_reading(is_paused=True)
+            self._deadlines.note_pause()
 
     def eof_received(self) -> bool:
         assert self._transport is not None

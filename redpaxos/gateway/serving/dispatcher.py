@@ -15,9 +15,11 @@ from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
 from redpaxos.gateway.data import listing
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS, WAIT_ENDED
+from redpaxos.gateway.data.locks import seconds_in
 from redpaxos.gateway.refusals import RefusalError, error_reply, outcome_of
 from redpaxos.gateway.serving import greetings
 from redpaxos.gateway.serving.backlog import ParsedRequest
+from redpaxos.gateway.serving.deadlines import Deadlines
 from redpaxos.gateway.serving.greetings import Greeting
 from redpaxos.gateway.serving.pipelines import BEHIND_FAILURE, PipelineGuard, Result, may_wait
 from redpaxos.gateway.serving.shared import GatewayParts
@@ -47,6 +49,7 @@ class Dispatcher:
         parts: GatewayParts,
         wire: Wire,
         guard: PipelineGuard,
+        deadlines: Deadlines,
         *,
         ending: asyncio.Future[None],
         gone: asyncio.Future[None],
@@ -57,6 +60,7 @@ class Dispatcher:
         self._parts = parts
         self._wire = wire
         self._guard = guard
+        self._deadlines = deadlines
         self._ending = ending
         self._gone = gone
         self._transactions = Transactions(parts)
@@ -99,15 +103,24 @@ class Dispatcher:
         """
         greeting = self.greeting
         user = greeting.user or _NOBODY
-        caller = Caller(user, greeting.protocol, greeting.database, self._guard.begin(), self._gone, time.monotonic())
+        ending = self._guard.begin()
+        seconds = greeting.library.answer_seconds
+        caller = Caller(user, greeting.protocol, greeting.database, ending, self._gone, time.monotonic(), seconds)
+        await self._answer(self._deadlines.begin(caller, greeting.library.pipeline_seconds), requests)
+        self._deadlines.end()
+
+    def end(self) -> None:
+        """Release the connection's subscriptions and transaction state."""
+        self._topics.reset()
+        self._transactions.reset()
+
+    async def _answer(self, caller: Caller, requests: deque[ParsedRequest]) -> None:
         if len(requests) > 1 and await self._answer_lock_group(caller, requests):
             return
         is_refusing = self._guard.is_refusing
-        first = requests.popleft()
-        refusal = self._refusal_of(first) if is_refusing else None
-        if refusal is not None:
-            self._send(caller, self._guard.safe_to_retry([refusal], is_new_failure=False))
+        if is_refusing and self._refuse(caller, requests):
             return
+        first = requests.popleft()
         is_group = bool(requests) and not is_refusing and self._is_grouped(first)
         step = await self._begin(caller, first)
         scripts = self._transactions.group_scripts
@@ -132,11 +145,6 @@ class Dispatcher:
         scripts.clear()
         await self._finish(caller, steps)
 
-    def end(self) -> None:
-        """Release the connection's subscriptions and transaction state."""
-        self._topics.reset()
-        self._transactions.reset()
-
     @property
     def _only_listens(self) -> bool:
         return self.greeting.protocol == 2 and bool(self._topics.subscribed)
@@ -148,6 +156,8 @@ class Dispatcher:
         """
         if self.greeting.user is None or self._only_listens or self._transactions.is_queueing:
             return False
+        if caller.is_overdue:
+            return False  # A RENEW that arrived later still has time.
         group = []
         for request in requests:
             if isinstance(request, RefusalError) or request[0] not in LOCK_COMMANDS:
@@ -186,8 +196,21 @@ class Dispatcher:
             return results  # Lock releases behind a failure must still run.
         return self._guard.safe_to_retry(results, is_new_failure=is_new_failure, is_overtaken=is_overtaken)
 
-    def _refusal_of(self, request: ParsedRequest) -> NotDoneError | None:
-        """Return the error for a request that must not run, or None.
+    def _refuse(self, caller: Caller, requests: deque[ParsedRequest]) -> bool:
+        """Answer the first requests if they must not run. Return whether any request was answered."""
+        results: list[Result] = []
+        while requests:
+            refusal = self._refusal_of(requests[0])
+            if refusal is None:
+                break
+            requests.popleft()
+            results += self._guard.safe_to_retry([refusal], is_new_failure=False)
+        if results:
+            self._send(caller, results)
+        return bool(results)
+
+    def _refusal_of(self, request: ParsedRequest) -> RedpaxosError | None:
+        """Return the error for the next request if it must not run, or None.
 
         Commands after MULTI are queued as usual. The EXEC is refused instead, and with it the whole transaction.
         """
@@ -246,7 +269,7 @@ class Dispatcher:
             if self._ending.done():
                 return
             if replies and steps:
-                caller = caller.with_new_deadline()
+                caller = self._deadlines.resume(caller)
 
     async def _commit(self, caller: Caller, commands: list[PreparedCommand]) -> list[RedpaxosError | bytes]:
         """Commit a non-empty prefix of the commands, and return their results."""
@@ -277,15 +300,25 @@ class Dispatcher:
         return self._handlers.get(command, self._transactions.run)
 
     async def _lock(self, caller: Caller, words: list[bytes]) -> bytes:
-        self._guard.watch(words if may_wait(words) else None)
-        try:
+        if not may_wait(words):
             return await self._parts.locks.lock(caller, words)
+        if caller.is_overdue:
+            raise NotDoneError(BEHIND_FAILURE)  # Waiting out the outage would delay the rest of the replies.
+        wait_seconds = seconds_in(words[4], least=0)
+        self._guard.watch(words)
+        try:
+            reply = await self._parts.locks.lock(caller, words)
         except NotDoneError as error:
-            if words[4:] and caller.ending.done() and self._guard.allows_waits:
+            if not caller.ending.done():
+                raise
+            self._deadlines.exclude_wait(wait_seconds)
+            if self._guard.allows_waits:
                 raise NotDoneError(WAIT_ENDED) from error
             raise
         finally:
             self._guard.watch(None)
+        self._deadlines.exclude_wait(wait_seconds)
+        return reply
 
     async def _unlock(self, caller: Caller, words: list[bytes]) -> bytes:
         return await self._parts.locks.unlock(caller.detached(), words)

@@ -7,6 +7,7 @@ from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import wrong_arity
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.refusals import RefusalError, shown
+from redpaxos.gateway.serving.libraries import Library
 from redpaxos.gateway.serving.shared import GatewayParts
 from redpaxos.gateway.users import ANYONE, DEFAULT_USER, User
 from redpaxos.version import __version__
@@ -25,11 +26,12 @@ _numbers = itertools.count(1)
 
 
 class Greeting:
-    """A connection's settings: its protocol, database, user and name."""
+    """A connection's settings: its protocol, database, user, name and client library."""
 
     def __init__(self, parts: GatewayParts) -> None:
         self._parts = parts
         self._number = next(_numbers)
+        self.library = Library()  # RESET does not change it.
         self.reset()
 
     def reset(self) -> None:
@@ -99,7 +101,8 @@ class Greeting:
                 return resp.OK
             case [b"GETNAME"]:
                 return resp.bulk(self._client_name) if self._client_name else resp.nil(self.protocol)
-            case [b"SETINFO", _, _]:
+            case [b"SETINFO", attribute, value]:
+                self.library.note(attribute, value)
                 return resp.OK
             case [b"ID"]:
                 return resp.integer(self._number)

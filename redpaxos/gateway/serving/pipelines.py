@@ -14,10 +14,11 @@ import asyncio
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.gateway import limits
 from redpaxos.gateway.commands import KEY_FINDERS, READS, SCRIPT_COMMANDS
 from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS
+from redpaxos.gateway.refusals import RefusalError
 from redpaxos.gateway.serving.backlog import Backlog, ParsedRequest
 
 Result: TypeAlias = RedpaxosError | bytes
@@ -35,10 +36,10 @@ _STOPPING = "not run, because the gateway is stopping"
 
 
 def may_wait(request: ParsedRequest) -> bool:
-    """Return whether a request is a LOCK with a nonzero wait time."""
-    if not isinstance(request, list) or request[0] != b"LOCK" or len(request) != 5:
+    """Return whether a request is a LOCK that asks to wait, even if its arguments are invalid."""
+    if not isinstance(request, list) or request[0] != b"LOCK" or len(request) < 5:
         return False
-    return request[4].isdigit() and request[4] != b"0"
+    return request[4] != b"0"
 
 
 class PipelineGuard:
@@ -59,6 +60,7 @@ class PipelineGuard:
         self._unread_deadline = 0.0  # A busy connection may never pause.
         self._no_wait_until = 0
         self._no_write_until = 0
+        self._lock_rejection = ""  # Why the LOCK that blocks those writes was rejected, if a retry cannot help.
         self._not_done_until = 0
         self._unknown_until = 0
         # The owner of each lock that this connection acquired and has not released.
@@ -141,14 +143,20 @@ class PipelineGuard:
         """Whether the next requests may run if they are lock commands."""
         return not self._refuses_all and self._backlog.next_end > self._not_done_until
 
-    def refusal_of(self, command: bytes) -> NotDoneError | None:
-        """Return the error for the request that was just dequeued, if it must not run."""
-        end = self._backlog.taken
+    def refusal_of(self, command: bytes) -> RedpaxosError | None:
+        """Return the error for the next request, if it must not run."""
+        end = self._backlog.next_end
         if command in _WRITES and (self._refuses_unread or end <= self._no_write_until):
-            return NotDoneError(_BEHIND_LOCK)
+            return self._refusal_behind_lock(command)
         if command in _NEED_CLUSTER and end <= self._not_done_until:
             return NotDoneError(BEHIND_FAILURE)
         return NotDoneError(_STOPPING) if command in _NEED_CLUSTER and self._refuses_all else None
+
+    def _refusal_behind_lock(self, command: bytes) -> RedpaxosError:
+        if not self._lock_rejection:
+            return NotDoneError(_BEHIND_LOCK)
+        text = f"not run, because it was sent behind a LOCK that was rejected: {self._lock_rejection}"
+        return RefusalError(text, "EXECABORT" if command == b"EXEC" else "ERR")
 
     def refuse_all(self) -> None:
         """Reject all further commands that need the cluster, because the gateway is shutting down."""
@@ -176,6 +184,7 @@ class PipelineGuard:
                 self._held[words[1]] = words[2]
             elif may_wait(words):
                 denied.add((words[1], words[2]))
+                self._lock_rejection = str(result) if isinstance(result, RejectedError) else ""
         while len(self._held) > _HELD_COUNT:
             del self._held[next(iter(self._held))]
         if not denied:
@@ -210,10 +219,10 @@ class PipelineGuard:
         if not not_done:
             return results
         is_unsafe = is_overtaken or backlog.taken <= self._unknown_until
-        if is_new_failure:
+        if is_new_failure and self._not_done_until < backlog.received:
             self._not_done_until = backlog.received
             is_unsafe = is_unsafe or backlog.may_continue or backlog.is_cut
-            if any(may_wait(words) for words, _, _ in backlog.look_ahead()):
+            if backlog.may_contain(b"LOCK") and any(may_wait(words) for words, _, _ in backlog.look_ahead()):
                 self._refuse_unread_writes()  # That LOCK will be refused too.
         if is_unsafe:
             self._unknown_until = max(self._unknown_until, self._not_done_until)

@@ -9,6 +9,7 @@ from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import KEY_FINDERS, wrong_arity
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.drafts import AtomicUnit, WatchedKey
+from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS
 from redpaxos.gateway.data.scripts import sha_of
 from redpaxos.gateway.embedded_redis.computation import Instruction
 from redpaxos.gateway.refusals import RefusalError, shown
@@ -60,6 +61,9 @@ class Transactions:
 
     async def queue(self, caller: Caller, words: list[bytes]) -> bytes:
         """Queue a command for EXEC."""
+        if words[0] in LOCK_COMMANDS:
+            advice = "send it in a pipeline without MULTI, such as redis-py's pipeline(transaction=False)"
+            raise RefusalError(f"the gateway refuses {words[0].decode()} after MULTI: {advice}")
         if words[0] != b"UNWATCH":
             if words[0] not in KEY_FINDERS:
                 raise RefusalError(

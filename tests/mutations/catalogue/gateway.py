@@ -103,6 +103,14 @@ MUTANTS = (
         PROTOCOL + "test_no_step_begins_once_the_connection_has_closed",
     ),
     Mutant(
+        "each step of a pipeline gets a new deadline",
+        "Deadlines._start_step",
+        "self._spent_seconds(caller)",
+        "0.0",
+        "a stalled pipeline is answered before its client resends it",
+        "tests/gateway/test_deadlines.py::test_earlier_steps_and_stalls_count_against_the_deadline",
+    ),
+    Mutant(
         "FENCE gives a former holder its successor's token",
         "Drafting._fence",
         "owner in from_value(key.value).names()",

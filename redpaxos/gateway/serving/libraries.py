@@ -1,0 +1,55 @@
+"""Choose a connection's deadline from the default timeout of its client library.
+
+A library that times out may resend a write that the gateway has already submitted, so the gateway must reply first. A
+library identifies itself with CLIENT SETINFO, but does not send its timeout.
+
+Valkey GLIDE (0.25 s) and the async client of redis-rs (0.5 s) are omitted. They report a timeout instead of resending,
+and a deadline below their defaults would fail ordinary commands even for users who have raised the timeout.
+"""
+
+import re
+
+from redpaxos.gateway import limits
+
+_DEFAULT_TIMEOUT_SECONDS = {b"go-redis": 3.0, b"jedis": 2.0, b"redis-rb": 1.0, b"redis-client": 1.0}
+"""The libraries whose default timeout is too short for the gateway's usual deadline."""
+_RAISED_IN_VERSION = {b"go-redis": (9, 22)}
+"""From this version on, the library's default timeout is long enough."""
+_TIMES_WHOLE_PIPELINE = frozenset([b"go-redis"])
+"""These libraries have one timeout for all replies of a pipeline. The others restart their timeout for each reply."""
+_DEADLINE_SHARE = 0.8
+"""The rest of the timeout is left for the network, and for answering the rest of a pipeline."""
+_VERSION = re.compile(rb"v?(\d{1,9})\.(\d{1,9})")
+
+
+class Library:
+    """What a connection has reported about its client library."""
+
+    def __init__(self) -> None:
+        self._name = b""  # Empty unless the library has a short default timeout.
+        self._version = (0, 0)
+
+    @property
+    def answer_seconds(self) -> float:
+        """The time within which the gateway sends this library its next reply."""
+        if not self._name or self._has_raised_timeout:
+            return limits.ANSWER_SECONDS
+        return min(limits.ANSWER_SECONDS, _DEADLINE_SHARE * _DEFAULT_TIMEOUT_SECONDS[self._name])
+
+    @property
+    def pipeline_seconds(self) -> float:
+        """The time within which the gateway answers a whole pipeline of this library."""
+        return self.answer_seconds if self._name in _TIMES_WHOLE_PIPELINE else limits.ANSWER_SECONDS
+
+    @property
+    def _has_raised_timeout(self) -> bool:
+        return self._name in _RAISED_IN_VERSION and self._version >= _RAISED_IN_VERSION[self._name]
+
+    def note(self, attribute: bytes, value: bytes) -> None:
+        """Record an attribute of CLIENT SETINFO. Unknown attributes are ignored."""
+        if attribute.upper() == b"LIB-NAME":
+            name = value.partition(b"(")[0].lower()  # Frameworks add their own names in parentheses.
+            self._name = name if name in _DEFAULT_TIMEOUT_SECONDS else b""
+        elif attribute.upper() == b"LIB-VER":
+            found = _VERSION.match(value)
+            self._version = (int(found[1]), int(found[2])) if found else (0, 0)
