@@ -144,7 +144,14 @@ def test_a_pipeline_beyond_the_read_ahead_has_one_deadline(gateway, python, slow
         sender.submit(send, client, *(("SET", f"n{n}", bytes(1001)) for n in range(2000)))
         replies = codes(client.read() for _ in range(2000))
     assert (replies[0], set(replies) - {TRYAGAIN, UNKNOWN}) == (UNKNOWN, set())
-    assert 3.5 < slow.seconds <= 3.8
+    assert 1.5 < slow.seconds <= 3.8
+
+
+def test_a_large_backlog_leaves_time_for_its_errors(gateway, slow, monkeypatch):
+    monkeypatch.setattr(limits, "READ_AHEAD_BYTES", 1000)
+    slow.later_delay = FOREVER
+    assert codes(ask(connect(gateway), *(f"INCR n{n}" for n in range(200)))) == [UNKNOWN] * 200
+    assert 1.5 < slow.seconds <= 1.9
 
 
 @pytest.mark.parametrize("delays", [[0.2] * 5, [1.5], [1.0, 1.0]])

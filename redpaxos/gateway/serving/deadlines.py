@@ -16,6 +16,7 @@ from collections import deque
 from msgspec import Struct
 from msgspec.structs import replace
 
+from redpaxos.gateway import limits
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.serving.backlog import Backlog
 
@@ -23,9 +24,11 @@ _LONG_SHARE = 2 / 3
 """A pipeline is long after it has made steady progress for this share of the deadline."""
 _STEP_SHARE = 1 / 8
 """The time that a step takes beyond this share of the deadline counts as a stall, not as progress."""
+_RESERVE_SHARE = 1 / 2
+"""Rejecting many requests takes time, so a stall may not use this share of the deadline if the backlog is full."""
 _MERGE_SECONDS = 0.01
 """Reads within this time count as one arrival, which bounds the number of arrivals."""
-_OVERDUE_SECONDS = 1.0
+_OVERDUE_SECONDS = 2.0
 """How long further input may count as part of an overdue pipeline. A busy connection may never pause."""
 
 
@@ -107,9 +110,11 @@ class Deadlines:
         is_first_timeout = has_timed_out and self._arrivals[0].overdue_at > now
         if not is_slow and not is_first_timeout:
             return
+        # The requests that arrived with the step's own are overdue, and so are those that have no time left.
+        overdue_until = max(self._arrivals[0].at, now - step.answer_seconds) + step.write_seconds
         for arrival in self._arrivals:
             arrival.stalled_seconds += max(0.0, now - max(step.began_at, arrival.at) - usual_seconds)
-            if has_timed_out and now + step.write_seconds >= arrival.at + step.answer_seconds:
+            if has_timed_out and arrival.at <= overdue_until:
                 arrival.overdue_at = min(arrival.overdue_at, now)
 
     def _start_step(self, caller: Caller) -> Caller:
@@ -126,5 +131,11 @@ class Deadlines:
         waited_seconds = caller.began_at - arrival.at
         if waited_seconds - arrival.stalled_seconds > _LONG_SHARE * self._pipeline_seconds:
             return 0.0
-        left_seconds = self._pipeline_seconds - waited_seconds
-        return max(0.0, caller.answer_seconds - left_seconds)
+        return max(0.0, caller.answer_seconds - self._without_reserve(self._pipeline_seconds - waited_seconds))
+
+    def _without_reserve(self, left_seconds: float) -> float:
+        """Subtract the time for rejecting the backlog, but leave enough for a pipeline that makes steady progress."""
+        fullness = 1.0 if self._has_unread else min(1.0, len(self._backlog.parser.buffer) / limits.READ_AHEAD_BYTES)
+        reserve_seconds = fullness * _RESERVE_SHARE * self._pipeline_seconds
+        least_seconds = min(left_seconds, (1 - _LONG_SHARE) * self._pipeline_seconds)
+        return max(least_seconds, left_seconds - reserve_seconds)
