@@ -34,6 +34,7 @@ from tests.mutations.catalogue import (
     shell,
     steady,
     storage,
+    streams,
     truncation,
     waiting,
 )
@@ -55,6 +56,7 @@ MUTANTS = (
     *cluster_id.MUTANTS,
     *log.MUTANTS,
     *appends.MUTANTS,
+    *streams.MUTANTS,
     *damage.MUTANTS,
     *members.MUTANTS,
     *ephemeral.MUTANTS,
