@@ -35,6 +35,7 @@ from redpaxos.rpc.producer_record import (
     Checkpoint,
     ProducerRecord,
     UnverifiedError,
+    checkpoint_of,
     has_joint_digest,
     next_digest,
 )
@@ -308,7 +309,7 @@ class ProducerQueue:
             for entry in entries[1:]:
                 value = self._held.popleft()
                 self._confirm(value, replace(entry, value=value.text))
-        self._record.add(Checkpoint(self._committed_count, self._digest, entries[-1].revision, entries[-1].version))
+        self._record.add(checkpoint_of(entries, self._committed_count, self._digest))
 
     async def _match_checkpoint(self) -> None:
         """Match the leading values, whose entries cannot be looked up, to the next checkpoint."""

@@ -6,6 +6,8 @@ with a number of values and a digest of those values, so that values can be reco
 
 - A checkpoint is written only after its batch is committed, so the record is never ahead of the log. A backup has the
   keys and the log of one moment, so that is also true after a restore.
+- A program may have copied the key from another cluster. A record is therefore adopted only if the log has its last
+  batch, or is trimmed beyond that batch.
 - The record may be behind the log: its producer crashed, or was of a release without records. Every use therefore looks
   up the ids that follow the last checkpoint, before it writes the record again.
 - Those batches are younger than the record, so their ids outlast it. If that is in doubt, nothing is appended.
@@ -29,6 +31,7 @@ from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     LONGEST_TTL_SECONDS,
     Condition,
+    Delete,
     ExemptTransaction,
     Expiring,
     GetTtl,
@@ -82,9 +85,10 @@ class Checkpoint(Struct, frozen=True, array_like=True):
     digest: bytes | None
     revision: int
     version: int
+    batch_count: int  # How many of the values are in this batch.
 
 
-START = Checkpoint(0, b"", 0, 0)
+START = Checkpoint(0, b"", 0, 0, 0)
 
 
 class _Stored(Struct, frozen=True):
@@ -100,6 +104,11 @@ class _Stored(Struct, frozen=True):
 def next_digest(digest: bytes | None, text: bytes) -> bytes | None:
     """Return the digest of a producer's values after one more. A value and its trimmed form give the same result."""
     return None if digest is None else blake2b(digest + trimmed_value(text), digest_size=9).digest()
+
+
+def checkpoint_of(entries: tuple[Entry, ...], count: int, digest: bytes | None) -> Checkpoint:
+    """Return the checkpoint of a batch that ends with the producer's value number `count`."""
+    return Checkpoint(count, digest, entries[-1].revision, entries[-1].version, len(entries))
 
 
 def has_joint_digest(entries: tuple[Entry, ...]) -> bool:
@@ -291,7 +300,9 @@ class ProducerRecord:
         else:
             verified_at = began - max(0.0, stored.ttl_seconds - found.ttl)
         count = stored.checkpoints[-1].count
-        if count > self.last.count:
+        if count > self.last.count and not await self._may_be_in_log(stored.checkpoints[-1]):
+            await self._discard(found.items[0].value)
+        elif count > self.last.count:
             self._checkpoints = [START, *stored.checkpoints]
             self.stream = stored.stream
             self._verified_at = verified_at
@@ -299,30 +310,41 @@ class ProducerRecord:
         elif count == self.last.count:
             self._verified_at = max(self._verified_at, verified_at)
 
+    async def _may_be_in_log(self, checkpoint: Checkpoint) -> bool:
+        """Return whether the log has this checkpoint's batch, or is trimmed so far that its id may have expired."""
+        if await self._is_log_empty():
+            return False
+        entries = await self.find_batch(checkpoint.count - checkpoint.batch_count)
+        if len(entries) == checkpoint.batch_count and entries[-1].revision == checkpoint.revision:
+            return True
+        return isinstance(await self._confirmed_page(checkpoint.revision), LogStart)
+
+    async def _is_log_empty(self) -> bool:
+        end = await self._confirmed_page(END_SLOT)
+        return isinstance(end, LogPage) and end.end_revision == 1
+
     def _decode(self, value: bytes) -> _Stored:
         problem = f"key {self.key!r} is not a producer's record, so nothing was appended: choose another id"
         try:
             stored = msgspec.json.decode(value[_COUNT_DIGITS:], type=_Stored)
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
             raise RejectedError(problem) from error
-        if not stored.checkpoints:
+        if not stored.checkpoints or not 0 < stored.checkpoints[-1].batch_count <= stored.checkpoints[-1].count:
             raise RejectedError(problem)
         return stored
 
     async def _follow_batches(self) -> bool:
         """Add a checkpoint for each batch that follows the last checkpoint. Return whether there was such a batch."""
         first = self.last
-        if first == START:
-            end = await self._confirmed_page(END_SLOT)
-            if isinstance(end, LogPage) and end.end_revision == 1:
-                return False
+        if first == START and await self._is_log_empty():
+            return False
         last = first
         while entries := await self.find_batch(last.count):
             digest = None if has_joint_digest(entries) else last.digest
             for entry in entries:
                 digest = next_digest(digest, entry.value)
             self.stream = entries[0].stream
-            last = Checkpoint(last.count + len(entries), digest, entries[-1].revision, entries[-1].version)
+            last = checkpoint_of(entries, last.count + len(entries), digest)
             self._insert(last)
         return last != first
 
@@ -381,6 +403,16 @@ class ProducerRecord:
         pending = PendingOperation(KEY_VALUE, body, decode_answer, reply, self._timeout)
         self._engine.sessions.submit(CALL_SETTINGS.expiry_seconds, pending)
         return reply
+
+    async def _discard(self, value: bytes) -> None:
+        """Delete a record that describes another log, because it would prevent writing the true one."""
+        log.warning("the record of producer id %r describes another cluster's log, so it is replaced", self._id)
+        is_unchanged = Condition(self.key, Subject.VALUE, "=", value)
+        body = encode(ExemptTransaction((is_unchanged,), (Delete(self.key),), ()))
+        reply: Reply[object] = Reply()
+        pending = PendingOperation(KEY_VALUE, body, decode_answer, reply, self._timeout)
+        self._engine.sessions.submit(CALL_SETTINGS.expiry_seconds, pending)
+        await self._loop.wait(reply)
 
     def _command(self, checkpoint_count: int, *, is_final: bool) -> bytes:
         """Return the command that writes the record, unless another producer with this id has got further."""

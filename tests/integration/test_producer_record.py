@@ -136,6 +136,25 @@ def test_a_damaged_record_stops_the_producer(client: Client) -> None:
     assert values_in(client) == []
 
 
+@pytest.mark.parametrize("earlier", [[], ["other"], ["other"] * 5])
+@pytest.mark.parametrize("imported_count", [0, 1])
+def test_a_record_that_was_copied_from_another_cluster_is_replaced(
+    client: Client, earlier: list[str], imported_count: int
+) -> None:
+    for value in earlier:
+        client.propose(value)
+    send_all(client, range(imported_count), id="p")
+    with LocalCluster("memory") as nodes:
+        other = nodes.connect()
+        send_all(other, range(3), id="p")
+        for item in other.kv.items(""):
+            client.kv.put(item.key, item.value)
+    assert position(client) == imported_count
+    assert client.kv.get(KEY) is None or client.kv.get(KEY).value != item.value
+    send_all(client, range(4), id="p")
+    assert values_in(client) == [*earlier, *range(4)]
+
+
 def test_a_producer_that_is_behind_does_not_lower_the_record(client: Client) -> None:
     with client.producer(id="p") as behind:
         behind.send(0).result()
