@@ -80,4 +80,12 @@ def _warning(variable: str, command_options: Collection[str]) -> str:
         or [option for option in OPTIONS if option.startswith(f"{name}_") or name == f"{option}_URL"]
         or get_close_matches(name, command_options, n=1, cutoff=_SIMILARITY)
     )
-    return f"{warning}; did you mean {_PREFIX}{candidates[0]}?" if candidates else warning
+    return f"{warning}; did you mean {_PREFIX}{_current_name(candidates[0])}?" if candidates else warning
+
+
+def _current_name(variable: str) -> str:
+    """Return the variable with the current name of its option, which may follow the name of a command."""
+    for alias, name in ALIASES.items():
+        if f"_{variable}".endswith(f"_{alias.upper()}"):
+            return variable.removesuffix(alias.upper()) + name.upper()
+    return variable

@@ -401,6 +401,11 @@ def connect_timeout_option(command: Command) -> Command:
     )(command)
 
 
+def unused_option(*names: str, reason: str, **attributes: Any) -> Callable[[Command], Command]:
+    """Accept a common option that has no effect on this command, so that a script can pass it to every command."""
+    return click.option(*names, expose_value=False, help=f"Has no effect, because {reason}.", **attributes)
+
+
 def log_level_option(default: str | None = "info") -> Callable[[Command], Command]:
     """Add --log-level."""
     levels = ", ".join(_LOG_LEVELS)
@@ -408,7 +413,7 @@ def log_level_option(default: str | None = "info") -> Callable[[Command], Comman
 
 
 def with_client_log(command: Command) -> Command:
-    """Add --log-level to a long-running client command. By default, the command prints only plain warnings."""
+    """Add --log-level to a client command. By default, the command prints only plain warnings."""
 
     @log_level_option(default=None)
     @functools.wraps(command)

@@ -1,8 +1,11 @@
 """--log-level, from a flag, a variable or the configuration file."""
 
 import logging
+import re
 import subprocess
 import sys
+from collections import defaultdict
+from pathlib import Path
 
 import click
 import pytest
@@ -29,10 +32,34 @@ def logged_levels(redpaxos, monkeypatch):
     ]
 
 
-def test_every_long_running_command_has_the_option():
-    commands = {" ".join(path) for path, option in options_of() if "--log-level" in option.opts}
-    servers = {"node run", "gateway run", "port run"}
-    assert commands == {*servers, "lock run", "elect", "kv watch", "log tail", "log slots", "trace", "status"}
+def test_every_command_that_connects_takes_the_common_options_of_the_manual():
+    manual = (Path(__file__).parents[2] / "docs" / "configuration.md").read_text()
+    table = manual.partition("| option | variable |")[2].partition("\n\n")[0]
+    common = set(re.findall(r"^\| `(--[a-z-]+)`", table, re.MULTILINE))
+    assert {"--log-level", "--timeout", "--secret-file"} <= common
+    taken = defaultdict(set)
+    for path, option in options_of():
+        taken[" ".join(path)].update(option.opts)
+    missing = {command: common - options for command, options in taken.items() if "--redis" in options}
+    assert missing.keys() >= {"propose", "doctor", "node run", "lock run"}
+    assert {command: options for command, options in missing.items() if options} == {}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "variables", "former"),
+    [
+        (("propose", "1", "--login-fil", "x"), {}, "--login-file"),
+        (("gateway", "run", "--calculate", "x"), {}, "--calculator"),
+        (("prot",), {}, "'port'"),
+        (("propose", "--help"), {"REDPAXOS_PROPOSE_LOGIN_FIL": "x"}, "LOGIN_FILE"),
+    ],
+)
+def test_advice_suggests_no_former_name(redpaxos, arguments, variables, former):
+    assert former not in said(redpaxos(*arguments, env=variables))
+
+
+def test_advice_suggests_a_current_name(redpaxos):
+    assert "--log-level" in said(redpaxos("propose", "1", "--log-levle", "debug"))
 
 
 def test_the_level_comes_from_a_flag_a_variable_or_the_file(logged_levels, tmp_path):

@@ -22,7 +22,7 @@ from collections.abc import Callable
 
 import click
 
-from redpaxos.cli.options import Command, Text, output_option, timeout_option, with_cluster
+from redpaxos.cli.options import Command, Text, output_option, timeout_option, with_client_log, with_cluster
 
 node_option = click.option(
     "--node", type=Text(), default="", metavar="NAME", help="Read from this node.  [default: any node]"
@@ -30,5 +30,5 @@ node_option = click.option(
 
 
 def client_options(timeout: float = 10.0) -> Callable[[Command], Command]:
-    """Add the options that the command gets as `cluster`, `timeout` and `as_json`."""
-    return lambda command: with_cluster(timeout_option(timeout)(output_option(command)))
+    """Add the options that the command gets as `cluster`, `timeout` and `as_json`, and --log-level."""
+    return lambda command: with_cluster(timeout_option(timeout)(output_option(with_client_log(command))))

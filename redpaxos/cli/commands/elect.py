@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import click
 
 from redpaxos.cli.commands import client_options
-from redpaxos.cli.options import Cluster, Name, Seconds, Text, with_client_log
+from redpaxos.cli.options import Cluster, Name, Seconds, Text
 from redpaxos.cli.output import print_result
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import LockLostError
@@ -30,7 +30,6 @@ if TYPE_CHECKING:
     help="Leadership expires if this process is unreachable for this long.",
 )
 @client_options()
-@with_client_log
 def elect(
     *, name: str, holder: str | None, listen: bool, ttl: float, cluster: Cluster, timeout: float, as_json: bool
 ) -> None:

@@ -10,7 +10,17 @@ import click
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, FilePath, Urls, config_option, credentials_options, env_option, output_option
+from redpaxos.cli.options import (
+    Cluster,
+    FilePath,
+    Seconds,
+    Urls,
+    config_option,
+    credentials_options,
+    env_option,
+    output_option,
+    with_client_log,
+)
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, RedpaxosError
@@ -94,6 +104,7 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     metavar="NAME",
     help="Also check the permissions for this cluster's channels, and compare the settings of its running nodes.",
 )
+@env_option("--cluster-id", default="", metavar="ID", help="Query only the nodes of the cluster with this ID.")
 @env_option(
     "--secret-file", type=FilePath(), metavar="FILE", help="File with the cluster's secret, to query its nodes."
 )
@@ -107,14 +118,20 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     metavar="NODE",
     help="Also check the permissions for this node's channels, not only a client's.",
 )
+@env_option(
+    "--timeout", type=Seconds(), default=_CONNECT_SECONDS, help="How long to wait for a connection to query the nodes."
+)
 @config_option
 @output_option
+@with_client_log
 def doctor(
     *,
     urls: tuple[str, ...],
     redis: tuple[str, ...],
     cluster_name: str,
+    cluster_id: str,
     node_name: str,
+    timeout: float,
     secret_file: str | None,
     second_secret_file: str | None,
     as_json: bool,
@@ -153,9 +170,10 @@ def doctor(
             cluster,
             urls or redis,
             b"",
+            id=cluster_id,
             credentials_file=login["credentials_file"],
             credentials_command=login["credentials_command"],
-            wait_seconds=_CONNECT_SECONDS,
+            wait_seconds=timeout,
         )
         _print_finding(usable[0].name, _settings_finding(nodes, secret_file, second_secret_file), as_json=as_json)
     if failed:

@@ -19,6 +19,7 @@ from redpaxos.cli.options import (
     SynonymGroup,
     Text,
     timeout_option,
+    unused_option,
     with_client_log,
     with_cluster,
 )
@@ -129,6 +130,7 @@ class RunCommand(CheckedCommand):
 )
 @with_cluster
 @timeout_option(10.0)
+@unused_option("-o", "--output", type=click.Choice(["text", "json"]), reason="only COMMAND prints results")
 @with_client_log
 def run(
     *,

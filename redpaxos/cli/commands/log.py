@@ -12,7 +12,7 @@ import click
 
 from redpaxos.cli.commands import client_options, node_option
 from redpaxos.cli.exit_codes import say
-from redpaxos.cli.options import Cluster, Position, Since, StreamName, with_client_log
+from redpaxos.cli.options import Cluster, Position, Since, StreamName
 from redpaxos.cli.output import print_entry, print_result
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, OtherClusterError
@@ -129,7 +129,6 @@ def show(
 @_prefix_option
 @node_option
 @client_options()
-@with_client_log
 def tail(
     *,
     from_revision: int | None,
@@ -183,7 +182,6 @@ def tail(
 @node_option
 @_quorum_option
 @client_options()
-@with_client_log
 def slots(
     *, from_slot: int, follow: bool, node: str, require_quorum: bool, cluster: Cluster, timeout: float, as_json: bool
 ) -> None:

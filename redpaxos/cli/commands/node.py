@@ -16,10 +16,12 @@ from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import (
     Cluster,
     FilePath,
+    Seconds,
     env_option,
     log_level_option,
     output_option,
     settings_of,
+    unused_option,
     with_cluster,
 )
 from redpaxos.cli.output import print_json
@@ -160,6 +162,7 @@ def node() -> None:
 )
 @log_level_option()
 @with_cluster
+@unused_option("--timeout", "unused_timeout", type=Seconds(), reason="a node waits for Redis until it is stopped")
 @output_option
 @click.pass_context
 def run(

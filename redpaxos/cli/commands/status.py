@@ -9,7 +9,7 @@ import click
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, Text, env_option, with_client_log
+from redpaxos.cli.options import Cluster, Text, env_option
 from redpaxos.cli.output import Part, print_json, print_line
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import CHECK_NAME_AND_SECRET
@@ -47,7 +47,6 @@ _COLOURS = {
     help="Show a live view, with leader changes and locks, until Ctrl-C. Continues through outages.",
 )
 @client_options(timeout=1.0)
-@with_client_log
 def status(
     *, node: str, check: bool, watch: bool, node_name: str | None, cluster: Cluster, timeout: float, as_json: bool
 ) -> int:
