@@ -3,9 +3,12 @@
 import select
 import sys
 import time
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Iterable, Iterator
 from contextlib import closing, suppress
 from typing import Literal, NamedTuple
+
+from msgspec.structs import replace
 
 from redpaxos.channels.names import Channels, check_name
 from redpaxos.cli.exit_codes import say
@@ -13,6 +16,7 @@ from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.cli.slot_printer import describe_operation
 from redpaxos.config import secret_in
+from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import BROADCAST_TARGETS, EVERYONE
 from redpaxos.paxos.groups import decree_group
 from redpaxos.tracing.decoder import EventDecoder
@@ -26,6 +30,8 @@ _SILENT_SECONDS = 3.0
 # A sequence diagram's columns depend on all its rows, so each diagram ends at a pause or after this many events.
 _PAUSE_SECONDS = 0.5
 _ROW_COUNT = 40
+# A filter by id follows this many recent proposals that contain the id.
+_PROPOSAL_COUNT = 100
 
 
 class Selection(NamedTuple):
@@ -35,9 +41,10 @@ class Selection(NamedTuple):
     slot: int | None = None
     node: str | None = None
     heartbeats: bool = False
+    id: str | None = None
 
     def takes(self, event: ProtocolEvent) -> bool:
-        """Return whether the event passes every filter. A broadcast counts as a message to each node."""
+        """Return whether the event passes every filter but `id`. A broadcast counts as a message to each node."""
         if event.kind in HEARTBEATS and not self.heartbeats:
             return False
         if self.decree is not None and event.group != decree_group(self.decree):
@@ -45,6 +52,33 @@ class Selection(NamedTuple):
         if self.slot is not None and not event.concerns_slot(self.slot):
             return False
         return self.node in (None, event.source, event.target) or event.target in BROADCAST_TARGETS
+
+
+class IdFilter:
+    """Selects the events of one id. A response names no id, so it is matched with the proposal that it answers."""
+
+    def __init__(self, request_id: str) -> None:
+        self._id = request_id
+        self._proposals: deque[tuple[str, Ballot, int]] = deque(maxlen=_PROPOSAL_COUNT)  # Group, ballot and slot.
+
+    def select(self, events: Iterable[ProtocolEvent]) -> Iterator[ProtocolEvent]:
+        """Yield the events that contain the id, with that id first, and the votes for them."""
+        for event in events:
+            if self._id in event.ids:
+                if event.kind == "accept":
+                    self._proposals.append((event.group, event.ballot, event.slot or 0))
+                yield replace(event, ids=(self._id, *(other for other in event.ids if other != self._id)))
+            elif any(_answers(event, *proposal) for proposal in self._proposals):
+                yield event
+
+
+def _answers(event: ProtocolEvent, group: str, ballot: Ballot, slot: int) -> bool:
+    """Return whether the event is a vote for this proposal, or a refusal of its ballot."""
+    if (event.group, event.ballot) != (group, ballot):
+        return False
+    if event.kind == "accepted" and event.slot is not None:
+        return event.slot <= slot <= (event.last_slot or event.slot)
+    return event.kind == "refused"
 
 
 def print_trace(
@@ -71,7 +105,7 @@ def print_trace(
             if form == "json":
                 print_json(event.as_json())
             else:
-                print_line(event.line())
+                print_line(event.line(shows_ids=True))
 
 
 def _selected(
@@ -83,8 +117,10 @@ def _selected(
     """
     taken_count = 0
     check_at = 0.0
+    id_filter = None if selection.id is None else IdFilter(selection.id)
     while True:
-        for event in filter(selection.takes, listener.take(_CHECK_SECONDS) or ()):
+        events = listener.take(_CHECK_SECONDS) or []
+        for event in filter(selection.takes, id_filter.select(events) if id_filter else events):
             yield event
             taken_count += 1
             if taken_count == count:

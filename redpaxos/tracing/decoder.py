@@ -15,13 +15,15 @@ from msgspec.structs import replace
 from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels, check_name
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import ZERO, Ballot
+from redpaxos.paxos.batch import commands_in, decode_batch
 from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, LEARNERS, THRIFTY_SUFFIX
-from redpaxos.paxos.errors import ConfigurationError, MalformedError
+from redpaxos.paxos.errors import ConfigurationError, InvariantViolation, MalformedError
 from redpaxos.paxos.messages.codec import AskOriginal, Codec, Envelope, GroupMessage, Repeat, Secret
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise
 from redpaxos.paxos.releases import HAND_OVER_RELEASE
+from redpaxos.paxos.values import Append, LogCommand
 from redpaxos.support.text import printable, shortened
 from redpaxos.tracing.events import EventKind, ProtocolEvent, ReportedVote
 from redpaxos.tracing.ladder import DescribeOperation, describe_value
@@ -119,11 +121,12 @@ class EventDecoder:
                 return event("prepare", ballot=ballot, slot=first_slot)
             case Promise(ballot, first_slot, _, votes):
                 reported = tuple(ReportedVote(vote.slot, vote.ballot, self._text(vote.value)) for vote in votes)
-                return event("promise", ballot=ballot, slot=first_slot, votes=reported)
+                ids = tuple(command.id for vote in votes for command in _commands(vote.value) if command.id)
+                return event("promise", ballot=ballot, slot=first_slot, votes=reported, ids=ids)
             case Accept(ballot, slot, value):
-                return event("accept", ballot=ballot, slot=slot, value=self._text(value))
+                return self._with_value(event("accept", ballot=ballot, slot=slot), value)
             case Decided(ballot, slot, value):
-                return event("chosen", ballot=ballot, slot=slot, value=self._text(value))
+                return self._with_value(event("chosen", ballot=ballot, slot=slot), value)
             case Accepted(ballot, first_slot, last_slot):
                 return event("accepted", ballot=ballot, slot=first_slot, last_slot=last_slot)
             case Nack(ballot, promised):
@@ -134,6 +137,12 @@ class EventDecoder:
                 return event("confirm" if isinstance(message, ConfirmLeader) else "confirmed", ballot=ballot)
             case _:
                 return None
+
+    def _with_value(self, event: ProtocolEvent, value: bytes) -> ProtocolEvent:
+        commands = _commands(value)
+        ids = tuple(command.id for command in commands if command.id)
+        is_conditional = any(isinstance(command, Append) and command.is_conditional for command in commands)
+        return replace(event, value=self._text(value), ids=ids, conditional=is_conditional)
 
     def _text(self, value: bytes) -> str:
         return printable(shortened(describe_value(value, self._operation), _VALUE_CHARACTERS))
@@ -193,6 +202,14 @@ class EventDecoder:
             return
         if self._promised.get((event.group, event.source), ZERO) <= event.ballot:
             yield replace(answer, time=event.time)
+
+
+def _commands(value: bytes) -> list[LogCommand]:
+    """Return the proposals in a slot's value. Without a secret, anyone may publish a value that is not a batch."""
+    try:
+        return commands_in(decode_batch(value))
+    except InvariantViolation:
+        return []
 
 
 def _local_response(event: ProtocolEvent, kind: EventKind) -> ProtocolEvent:

@@ -19,6 +19,8 @@ HEARTBEATS: frozenset[EventKind] = frozenset(("heartbeat", "echo", "confirm", "c
 """These events only confirm leadership, periodically and for each linearizable read."""
 
 _SHOWN_VOTE_COUNT = 3
+_SHOWN_ID_COUNT = 3
+_ID_CHARACTERS = 128
 _LABEL_CHARACTERS = 60
 
 
@@ -45,12 +47,30 @@ class ProtocolEvent(Struct, frozen=True):
     promised: Ballot | None = None  # The ballot for which the acceptor refuses.
     votes: tuple[ReportedVote, ...] = ()
     inferred: bool = False  # A node's response to itself, which was not published but follows from its next step.
+    ids: tuple[str, ...] = ()  # Of the proposals in the value, or in the reported votes.
+    # Whether the value has an append with a condition. Replicas check that only after the slot is decided.
+    conditional: bool = False
 
-    def line(self, *, names_group: bool = True) -> str:
+    def line(self, *, names_group: bool = True, shows_ids: bool = False) -> str:
         """Format the event as a line of `redpaxos trace`."""
         clock = f"{time.strftime('%H:%M:%S', time.localtime(self.time))}.{int(self.time % 1 * 1000):03}"
         way = f"{self.source} -> {self.target}"
-        return printable(f"{clock}  {way:<18}  {self.kind:<8}  {self._details(names_group=names_group)}")
+        words = [f"{clock}  {way:<18}  {self._verb:<8} ", self._details(names_group=names_group)]
+        if shows_ids and self.ids:
+            words.append(self._ids_text())
+        if self._verb == "decided":
+            words.append("(appended only if its condition holds)")
+        return printable(" ".join(words))
+
+    @property
+    def _verb(self) -> str:
+        """The kind, for people. Users take "chosen" to mean committed, which a conditional append may not be."""
+        return "decided" if self.kind == "chosen" and self.conditional else self.kind
+
+    def _ids_text(self) -> str:
+        shown = ", ".join(repr(shortened(each, _ID_CHARACTERS)) for each in self.ids[:_SHOWN_ID_COUNT])
+        more = f" and {len(self.ids) - _SHOWN_ID_COUNT} more" if len(self.ids) > _SHOWN_ID_COUNT else ""
+        return f"{'id' if len(self.ids) == 1 else 'ids'} {shown}{more}"
 
     def as_json(self) -> dict[str, Any]:
         """Return the event for `redpaxos trace -o json`, without the keys that do not apply to its kind."""
@@ -70,13 +90,15 @@ class ProtocolEvent(Struct, frozen=True):
             "value": self.value,
             "promised": self.promised,
             "votes": votes,
+            "ids": self.ids or None,
+            "conditional": self.conditional or None,
         }
         given = {key: value for key, value in more.items() if value is not None}
         return record | {"ballot": self.ballot} | given | {"inferred": self.inferred}
 
     def label(self, *, names_group: bool) -> str:
         """Return the text on the event's arrow."""
-        return printable(shortened(f"{self.kind} {self._details(names_group=names_group)}", _LABEL_CHARACTERS))
+        return printable(shortened(f"{self._verb} {self._details(names_group=names_group)}", _LABEL_CHARACTERS))
 
     def concerns_slot(self, slot: int) -> bool:
         """Return whether the event concerns this slot of the log. A refusal names no slot, so it matches every slot."""

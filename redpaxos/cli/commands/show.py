@@ -35,6 +35,13 @@ def demo(in_process: bool, keep: bool) -> int:
 @click.command(cls=CheckedCommand)
 @click.option("--decree", type=Text(may_be_empty=False), metavar="NAME", help="Show only messages for this decree.")
 @click.option(
+    "--id",
+    "request_id",
+    type=Text(may_be_empty=False),
+    metavar="ID",
+    help="Show only messages that contain the proposal with this ID, and the acceptors' responses.",
+)
+@click.option(
     "--slot",
     type=Position("slot", first=0),
     metavar="SLOT",
@@ -60,6 +67,7 @@ def demo(in_process: bool, keep: bool) -> int:
 def trace(
     *,
     decree: str | None,
+    request_id: str | None,
     slot: int | None,
     node: str | None,
     heartbeats: bool,
@@ -72,7 +80,11 @@ def trace(
 
     Each line shows the time, sender, recipient, type (prepare, promise, accept, accepted, refused or chosen) and
     ballot. A ballot is written ROUND.NODE. `refused 1.n1 for 2.n2` means that an acceptor rejected ballot 1.n1 because
-    it had promised 2.n2. Several actions in one slot are joined by +.
+    it had promised 2.n2. Several actions in one slot are joined by +. The IDs of its proposals follow.
+
+    A slot with a conditional append is shown as `decided`, not `chosen`, because the nodes check the condition only
+    afterwards. With -o json, its kind is still chosen, and `conditional` is true. `redpaxos log lookup ID` shows
+    whether the append was committed.
 
     A node's messages to itself do not pass through Redis. They are deduced from what it does next, and marked
     (inferred).
@@ -87,7 +99,7 @@ def trace(
         raise click.UsageError("--ladder requires text output: omit it or use -o text")
     from redpaxos.cli.trace_printer import Selection, print_trace
 
-    selection = Selection(decree, slot, node, heartbeats)
+    selection = Selection(decree, slot, node, heartbeats, request_id)
     if as_json:
         print_trace(cluster, selection, count=count, form="json")
     else:
