@@ -12,6 +12,7 @@ wiring           the dependencies that a node passes to an actor
 active_groups    a cache of the role groups of decrees
 membership       records the members in a node's stores before it starts
 node_events      events from the roles that affect the whole node
+request_log      logs each request's id and what became of it, at the debug level
 class_threads    runs the methods of replicated classes, with one thread per class
 timers           all timers of an actor, in one table
 

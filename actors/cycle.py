@@ -14,6 +14,7 @@ The event loop has no thread of its own. actor.py and the simulator call start()
 import contextlib
 import copy
 import json
+import logging
 from collections.abc import Iterable
 from typing import Any, assert_never
 
@@ -35,6 +36,7 @@ from redpaxos.actors.scrub_driver import SCRUB_TIMERS, ScrubDriver
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.timers import Timers
 from redpaxos.actors.wiring import Wiring
+from redpaxos.channels.request_lines import logger as request_logger
 from redpaxos.channels.sequence_numbers import SequenceCounter
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send
 from redpaxos.paxos.errors import DamagedStateError, MalformedError, NoMajorityDigestError, StateDiffersError
@@ -109,6 +111,7 @@ class Cycle:
         self._outbox = Outbox(
             wiring, self.store, sequence_counter, self._peers, self._rejections, detector=self._detector
         )
+        self._request_log = self._outbox.request_log
         self._rollback_driver = RollbackDriver(
             wiring,
             self._detector,
@@ -280,6 +283,7 @@ class Cycle:
         """
         items = self._wiring.mailbox.take(_CYCLE_MESSAGE_COUNT)
         self._wiring.context.time.milliseconds = self._wiring.clock()
+        self._request_log.is_on = request_logger.isEnabledFor(logging.DEBUG)
         return items
 
     def _handle(self, items: Iterable[Item]) -> None:
@@ -355,6 +359,8 @@ class Cycle:
 
     def _dispatch(self, group: str, source: str, message: Message) -> None:
         """Pass a message to the group's roles, and collect their effects."""
+        if self._request_log.is_on:
+            self._request_log.note_received(group, source, message)
         kind = type(message)
         # STEADY contains the message types of the steady state.
         if kind not in STEADY:
@@ -455,6 +461,8 @@ class Cycle:
             self._timers.change(group, effects.timers)
         if effects.send_local and not NODE_EVENTS.isdisjoint(map(type, effects.send_local)):
             self._node_events.collect(group, effects.send_local)
+        if self._request_log.is_on:
+            self._request_log.note_local(group, effects.send_local)
         if group == LOG:
             return
         # Count the values that a decree's roles now keep in memory, because eviction is based on their size. A decree
@@ -477,6 +485,8 @@ class Cycle:
             if not self._detector.is_enabled:
                 self._rollback_driver.start_if_finalized()
             self._outbox.write_then_send()
+            if self._request_log.is_on:
+                self._request_log.review()
             if self._fast_path_records or self._reported_to:
                 self._fast_path_records.clear()
                 self._reported_to.clear()

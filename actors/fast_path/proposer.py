@@ -43,6 +43,7 @@ class ProposerFastPath(FastPath):
         self._time = wiring.context.time
         self._clock = wiring.clock
         self._meter = outbox.meter
+        self._request_log = outbox.request_log
         self._detector = detector
         self._json_intake = json_intake
         self._touched = touched
@@ -95,6 +96,9 @@ class ProposerFastPath(FastPath):
         own_proposal = self._outbox.propose_now(effects.send)
         if not isinstance(call, Call):
             self._timers.change(LOG, self._commands.record_proposed(source, call).timers)
+        if self._request_log.is_on:
+            self._request_log.note_received(LOG, source, call)
+            self._request_log.review()
         if own_proposal is None:
             return  # This process has no acceptor, or the proposal is not addressed to it.
         vote_inline = self._wiring.vote_inline
@@ -119,6 +123,8 @@ class ProposerFastPath(FastPath):
             return
         self._outbox.send_now(answer)
         self._meter.note_fast_path_answer(answer)
+        if self._request_log.is_on:
+            self._request_log.note_sent(((LOG, answer),))
         # settle() advances the roles past the slot. If it has no decisions to send to other learners, only the record
         # of the learned slot remains, which needs no sync and can be deferred.
         effects = self.leader.settle(executed, is_answered=True)

@@ -4,6 +4,7 @@ A *topic* is the key that matches a request to its responses, such as a request 
 its request.
 """
 
+import logging
 import math
 from collections import Counter
 from collections.abc import Callable, Hashable
@@ -13,6 +14,8 @@ from random import Random
 from typing import NamedTuple, TypeAlias
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
+from redpaxos.channels.request_lines import describe_outcome, log_operations, log_request
+from redpaxos.channels.request_lines import logger as request_logger
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.errors import CHECK_NAME_AND_SECRET, NotDoneError, OtherClusterError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.effects import BROADCAST_TARGETS
@@ -22,6 +25,7 @@ from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import RegisterStore
 from redpaxos.paxos.messages.wire import (
     AskReport,
+    Call,
     CallDeclined,
     FindLeader,
     LeaderInfo,
@@ -185,6 +189,8 @@ class Connection:
             has_not_left = isinstance(error, TransportDownError | TransportClosedError | PayloadTooLargeError)
             return not has_not_left
         self.last_error = ""
+        if request_logger.isEnabledFor(logging.DEBUG):
+            self._log_message(target, group, message)
         return True
 
     def why_silent(self) -> str:
@@ -250,10 +256,25 @@ class Connection:
             self.other_cluster = ForeignCluster(first_seen_at, printable(envelope.cluster_id))
             return
         self.sender_incarnation = (envelope.store_id, envelope.incarnation)
+        is_logged = request_logger.isEnabledFor(logging.DEBUG)
         for group_message in envelope.messages:
+            if is_logged:
+                self._log_message(envelope.source, group_message.group, group_message.message)
             topic = topic_of(group_message.group, group_message.message)
             for listener in tuple(self._listeners.get(topic, ())):  # A copy, because a listener may stop listening.
                 listener(envelope.source, group_message.message)
+
+    def _log_message(self, node: str, group: str, message: WireMessage) -> None:
+        """Log a request that was sent to a node, or that node's response."""
+        if isinstance(message, Submit | SubmitAppend):
+            for command in message.commands:
+                log_request(self.name, group, command.id, f"sent to {node}; waiting for its answer")
+        elif isinstance(message, Outcome):
+            log_request(self.name, group, message.id, f"{describe_outcome(group, message)} (answered by {node})")
+        elif isinstance(message, Call):
+            log_operations(f"{self.name}: to {node}", message)
+        elif isinstance(message, Results | CallDeclined):
+            log_operations(f"{self.name}: from {node}", message)
 
 
 def _where(cluster: str, transport: Transport) -> str:

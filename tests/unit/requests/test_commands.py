@@ -12,6 +12,7 @@ from redpaxos.paxos.messages.local import (
     Executed,
     Expired,
     Following,
+    JsonCommands,
     Propose,
     Withdraw,
     Withdrawn,
@@ -209,6 +210,21 @@ def test_a_value_that_is_not_json_is_rejected() -> None:
 def test_any_json_is_a_value(value: bytes) -> None:
     command = Command("any", value)
     assert leading().handle("c1", submit(command)).send_local == (Propose((command,)),)
+
+
+def test_the_handler_says_what_a_pending_request_waits_for() -> None:
+    handler = new_handler()
+    assert handler.waits_for(BLUE.id) == ""
+    handler.handle("p1", JsonCommands((BLUE,), ("",)))
+    assert handler.waits_for(BLUE.id) == "the election of a leader"
+    handler.handle("p1", Following("p2"))
+    assert handler.waits_for(BLUE.id) == "the leader p2"
+    handler.handle("p1", Elected(FIRST, 1))
+    assert handler.waits_for(BLUE.id) == "the slots of earlier leaders"
+    handler.handle("p1", Executed(0, FIRST, ()))
+    assert handler.waits_for(BLUE.id) == "a quorum of acceptors"
+    handler.handle("p1", Executed(1, FIRST, (BLUE_ENTRY,)))
+    assert handler.waits_for(BLUE.id) == ""
 
 
 def test_every_client_is_told_the_leader() -> None:
