@@ -109,5 +109,8 @@ VOTES_BACKUP_RELEASE = 7
 STANDALONE_TRUNCATION_RELEASE = 7
 """A cluster of one member truncates its log, and an acceptor without a replica drops votes."""
 
+LOOKUP_RELEASE = 8
+"""The message LookUpId, and `lookup` in a published request."""
+
 MEDIUM_RELEASE = 8
 """A node says whether its store is on disk or in memory. Older nodes ignore that, so the node's own release counts."""

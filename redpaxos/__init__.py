@@ -78,6 +78,7 @@ if TYPE_CHECKING:
     from os import PathLike
 
     from redpaxos.client import Client as Client
+    from redpaxos.client.lookup import Lookup as Lookup
     from redpaxos.client.producer import Producer as Producer
     from redpaxos.client.stream import Stream as Stream
     from redpaxos.decisions import Decision as Decision
@@ -111,6 +112,7 @@ __all__ = [
 _LAZY = {
     "Client": "redpaxos.client",
     "Decision": "redpaxos.decisions",
+    "Lookup": "redpaxos.client.lookup",
     "KeyValueStore": "redpaxos.kv",
     "Lock": "redpaxos.locks",
     "Producer": "redpaxos.client.producer",

@@ -67,7 +67,8 @@ class JsonQueue:
     def put(self, payload: bytes) -> None:
         """Add a request, or reject it if the queue is full, and wake the actor."""
         self.arrived_count += 1
-        if len(payload) <= _READ_BYTES and payload.find(b'"read"') > 0 and is_read(payload):
+        is_short = len(payload) <= _READ_BYTES
+        if is_short and (payload.find(b'"read"') > 0 or payload.find(b'"lookup"') > 0) and is_read(payload):
             self._put_read(payload)
             return
         added_bytes = self._added_bytes + len(payload) + _REQUEST_BYTES

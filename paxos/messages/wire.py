@@ -17,7 +17,17 @@ from redpaxos.paxos.ballot import Ballot, Digest, NodeName, Priority, Revision, 
 from redpaxos.paxos.messages.backups import BackupMessage, ExecuteVotes, LoadLog, ReadBackup, ReadDecrees, ReadVotes
 from redpaxos.paxos.messages.decrees import DecreesMessage, ForgetDecrees, ListDecrees
 from redpaxos.paxos.messages.leadership import LeadershipMessage
-from redpaxos.paxos.messages.log import LogStart, Numbering, ReadSelection, ReadSlots, SelectedPage, SlotsPage, TrimLog
+from redpaxos.paxos.messages.log import (
+    IdPosition,
+    LogStart,
+    LookUpId,
+    Numbering,
+    ReadSelection,
+    ReadSlots,
+    SelectedPage,
+    SlotsPage,
+    TrimLog,
+)
 from redpaxos.paxos.messages.membership import StoreMessage
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.repair import RepairMessage
@@ -409,9 +419,10 @@ _Election = Heartbeat | Echo | Probe | ProbeReply
 _CatchUp = AskChosen | ChosenPage | AskVotes | VotesPage
 _Proposals = FindLeader | LeaderInfo | Submit | SubmitAppend | Query | Outcome
 _Log = ReadLog | LogPage | ReadSlots | SlotsPage | ReadSelection | SelectedPage | TrimLog | LogStart
+_Lookups = LookUpId | IdPosition
 _Sessions = Call | Results | CallDeclined
 _Reads = Read | Answer | ConfirmLeader | LeaderConfirmed | ReadIndex | ReadIndexReply
-_Requests = _Proposals | _Log | DecreesMessage | BackupMessage | _Sessions | _Reads
+_Requests = _Proposals | _Log | _Lookups | DecreesMessage | BackupMessage | _Sessions | _Reads
 _Transfers = TransferLeadership | LeadershipTransferred | LeadershipMessage
 _Stores = StoreMessage | RollbackMessage | RepairMessage
 
@@ -441,6 +452,7 @@ CLIENT_MESSAGES = frozenset(
         Read,
         TransferLeadership,
         AskReport,
+        LookUpId,
         TrimLog,
         ListDecrees,
         ForgetDecrees,

@@ -38,6 +38,7 @@ class _Fields(Struct, gc=False):
     decree: Raw = _ABSENT
     reply: Raw = _ABSENT
     read: Raw = _ABSENT
+    lookup: Raw = _ABSENT
 
 
 _decoder = msgspec.json.Decoder(_Fields)
@@ -59,9 +60,10 @@ def address_of(payload: bytes) -> Address:
 
 
 def is_read(payload: bytes) -> bool:
-    """Return whether the payload is an object with the key "read". This is cheaper than address_of()."""
+    """Return whether the payload is an object with the key "read" or "lookup". This is cheaper than address_of()."""
     with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
-        return _decoder.decode(payload).read != _ABSENT
+        fields = _decoder.decode(payload)
+        return fields.read != _ABSENT or fields.lookup != _ABSENT
     return False
 
 

@@ -2,6 +2,7 @@
 
 Requests: `{"value": …, "id": "…"}` appends to the log, `{"decree": "…", "value": …}` proposes a decree,
 `{"decree": "…"}` queries a decree, and `{"read": …, "reply": "…"}` reads a page of the log.
+`{"lookup": "…", "reply": "…"}` asks for the revision of an id.
 
 Responses: one JSON object for each chosen command, and one for each rejected proposal. A value is returned as the exact
 text that was proposed. With `"reply"`, the response is also published to a channel of that name.
@@ -33,7 +34,7 @@ from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.messages.wire import NO_PREDECESSOR, OVERLOADED
 from redpaxos.paxos.published.address import REPLY_NAME, Address, address_of
 from redpaxos.paxos.published.streams import END_VERSION, STREAM_CHARACTERS, check_parts, check_stream
-from redpaxos.paxos.releases import APPEND_RELEASE, DEPTH_RELEASE, REPLY_RELEASE, STREAM_RELEASE
+from redpaxos.paxos.releases import APPEND_RELEASE, DEPTH_RELEASE, LOOKUP_RELEASE, REPLY_RELEASE, STREAM_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command, Entry, LogCommand, Part
 
 PROPOSE = "propose"
@@ -61,7 +62,7 @@ _KINDS = {
 _STREAM_FIELDS = ("stream", "if_version", "appends", "backwards", "prefix", "since")
 _READ_FIELDS = ("limit", "backwards", "prefix", "since")
 _APPEND_FIELDS = ("values", "if_last_revision", "after", "if_version", "appends")
-_optional_fields = attrgetter("read", "stream", *_READ_FIELDS, *_APPEND_FIELDS)
+_optional_fields = attrgetter("read", "stream", "lookup", *_READ_FIELDS, *_APPEND_FIELDS)
 # An allowance for the rest of a proposal: an id or name with every character escaped, and whitespace.
 _OVERHEAD_BYTES = 8192
 # Longer input is not passed to the standard library's parser, whose objects take up to 50 times as much memory.
@@ -112,6 +113,7 @@ class _RequestText(Struct, forbid_unknown_fields=True, gc=False):
     backwards: bool | UnsetType | None = UNSET
     prefix: str | UnsetType | None = UNSET
     since: int | UnsetType | None = UNSET
+    lookup: str | UnsetType | None = UNSET
 
     def has(self, field: str) -> bool:
         """Return whether the request has this field, and the field is not null."""
@@ -263,6 +265,8 @@ def parse_request(payload: bytes, release: int = STREAM_RELEASE) -> Proposal | A
     reply = "" if text.reply is UNSET or text.reply is None else _check_reply(text.reply)
     # Most requests have none of the fields that the rest of this block checks.
     if _optional_fields(text) != _NO_OPTIONAL_FIELDS:
+        if isinstance(text.lookup, str):
+            return JsonRead(Selection(0), reply, request_id, _check_lookup(text, text.lookup, reply))
         field = next(filter(text.has, _READ_FIELDS), None)
         if field and not text.has("read"):
             raise MalformedError("not a proposal", f'"{field}" goes only with "read"')
@@ -295,6 +299,8 @@ def _refuse_new_fields(text: _RequestText, release: int) -> None:
     has_reply_fields = text.reply is not UNSET or text.read is not UNSET or text.id is None or text.decree is None
     if field := next((field for field in _STREAM_FIELDS if getattr(text, field) is not UNSET), None):
         need = f'"{field}" needs release {STREAM_RELEASE}'
+    elif text.lookup is not UNSET:
+        need = f'"lookup" needs release {LOOKUP_RELEASE}'
     elif release >= APPEND_RELEASE:
         return
     elif text.values is not UNSET or text.if_last_revision is not UNSET or text.after is not UNSET:
@@ -375,6 +381,16 @@ def _check_reply(name: str) -> str:
     if not REPLY_NAME.fullmatch(name):
         raise MalformedError("reply", f"expected 1 to 128 of A-Z a-z 0-9 _ . -, found {reprlib.repr(name)}")
     return name
+
+
+def _check_lookup(text: _RequestText, command_id: str, reply: str) -> str:
+    if _has_value(text) or any(map(text.has, ("decree", "read", "stream", *_READ_FIELDS, *_APPEND_FIELDS))):
+        raise MalformedError("lookup", 'it takes only "reply" and "id"')
+    if not reply:
+        raise MalformedError("lookup", 'it needs a "reply", the name of the channel for the result')
+    if not 0 < len(command_id) <= _ID_CHARACTERS:
+        raise MalformedError("lookup", f"expected an id of 1 to {_ID_CHARACTERS} characters")
+    return command_id
 
 
 def _check_read(text: _RequestText, position: int, reply: str) -> Selection:

@@ -2,7 +2,7 @@
 
 Revision 0 means the oldest untrimmed entry. With a `"stream"`, the number is a version. selections.py reads the
 entries. A page includes the cluster id, because a revision or version is meaningless in the log of another cluster with
-the same name.
+the same name. `{"lookup": ID, "reply": NAME}` is served like a read, with the revision of that id (id_lookups.py).
 
 Only the leader sends pages. After a read arrives, the leader asks a quorum to confirm that it still leads (queries.py).
 The read then waits until the store has every slot that the confirmation covers. A page's end is therefore above every
@@ -23,9 +23,10 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Announcement, Effects, StartTimer, merge_effects, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Deposed, Elected, Expired, JsonRead
-from redpaxos.paxos.messages.log import SelectedPage
+from redpaxos.paxos.messages.log import IdPosition, LookUpId, SelectedPage
 from redpaxos.paxos.messages.wire import OVERLOADED
 from redpaxos.paxos.published.channels import chosen_texts, reply_channel
+from redpaxos.paxos.requests.id_lookups import position_of
 from redpaxos.paxos.requests.queries import ConfirmEnd, EndConfirmed
 from redpaxos.paxos.requests.selections import PageReader
 from redpaxos.paxos.storage.reader import StoreReader
@@ -47,6 +48,8 @@ _FLOOD_COUNT = 32
 _FLOOD_PAUSE_FACTOR = 4
 # How often a confirmed read checks whether the store has its slots.
 _POLL_SECONDS = 0.001
+# The cost of a lookup, which may read the index of ids from disk.
+_LOOKUP_SECONDS = 0.0002
 
 # As for proposals, "unknown:" tells the client to retry.
 _NO_LEADER = "unknown: no leader is confirmed by a quorum, try later"
@@ -86,17 +89,31 @@ class _Refusal(Struct, omit_defaults=True, kw_only=True):
     id: str = ""
 
 
+class _Lookup(Struct, omit_defaults=True, kw_only=True):
+    lookup: str
+    # Only a refusal has a reason, and only a result has a status.
+    reason: str = ""
+    status: str = ""
+    revision: int = 0
+    trimmed: bool = False
+    cluster_id: str = ""
+    first_id_revision: int = 0
+    id: str = ""
+
+
 class _WaitingRead(Struct):
     read: JsonRead
     number: int
     deadline_milliseconds: float
 
 
-def _reply(read: JsonRead, answer: _Page | _StreamPage | _Refusal) -> Effects:
+def _reply(read: JsonRead, answer: _Page | _StreamPage | _Refusal | _Lookup) -> Effects:
     return Effects(announce=(Announcement(reply_channel(read.reply), msgspec.json.encode(answer)),))
 
 
 def _refuse(read: JsonRead, reason: str) -> Effects:
+    if read.lookup:
+        return _reply(read, _Lookup(lookup=read.lookup, reason=reason, id=read.id))
     return _reply(read, _Refusal(read=read.selection.position, reason=reason, stream=read.selection.stream, id=read.id))
 
 
@@ -202,11 +219,26 @@ class JsonReadHandler:
 
     def _answer(self, read: JsonRead) -> tuple[Effects, float]:
         """Return the response and its cost in seconds."""
+        if read.lookup:
+            position = position_of(LookUpId(0, read.lookup), self._store_reader)
+            return _reply(read, _lookup_answer(read, position, self._cluster_id.known)), _LOOKUP_SECONDS
         limit_bytes = _LIMITED_PAGE_BYTES if read.selection.limit else min(_PAGE_BYTES, self._settings.page_bytes)
         reader = PageReader(read.selection, limit_bytes, self._store_reader)
         describe = _stream_answer if read.selection.stream else _log_answer
         answer = describe(read, reader.read(), self._cluster_id.known)
         return _reply(read, answer), reader.cost_seconds
+
+
+def _lookup_answer(read: JsonRead, position: IdPosition, cluster_id: str) -> _Lookup:
+    return _Lookup(
+        lookup=read.lookup,
+        status=position.status,
+        revision=position.revision,
+        trimmed=position.is_trimmed,
+        cluster_id=cluster_id,
+        first_id_revision=position.first_id_revision,
+        id=read.id,
+    )
 
 
 def _log_answer(read: JsonRead, page: SelectedPage, cluster_id: str) -> _Page | _Refusal:

@@ -147,6 +147,7 @@ class Client(RecipeFactories):
     learned = AsyncMethod(client.Client.learned)
     log = AsyncIteration(client.Client.log)
     slots = AsyncIteration(client.Client.slots)
+    lookup = AsyncMethod(client.Client.lookup)
     end_slot = AsyncMethod(client.Client.end_slot)
     end_revision = AsyncMethod(client.Client.end_revision)
     first_revision = AsyncMethod(client.Client.first_revision)

@@ -68,11 +68,12 @@ Exit codes:
   1  a node stopped because it could not continue safely
   2  usage error: invalid option, argument or configuration file
   3  definite no: rejected or undecided; decide --mine: another value won;
-     kv: no such key, or a comparison failed
+     kv: no such key, or a comparison failed; log lookup: no such ID
   4  not done, safe to retry: no quorum, no response or no Redis;
      lock run: the lock is held by another process
   5  outcome unknown: retry with the same --id; kv: read the key, then write
-     with cas; lock run: the lock was lost, or the command hung
+     with cas; lock run: the lock was lost, or the command hung;
+     log lookup: the ID may have expired
  74  the output could not be written; the request may have succeeded
 130  interrupted by Ctrl-C
 141  the output pipe was closed

@@ -5,6 +5,7 @@ environment  finds the cluster that the environment names, and connects to it
 ephemeral    runs a program's callback when its ephemeral keys are lost
 explicit     decides which configured options apply when a program names its servers and its cluster
 forgetting   trims the log, lists and forgets decrees
+lookup       finds the revision of an id
 producer     appends many values in order
 shared       keeps the clients that the parts of a process share
 stream       appends to named streams of the log, and reads them
@@ -22,6 +23,7 @@ from redpaxos.channels.names import check_name
 from redpaxos.client.entries import Entry, as_public, as_stored
 from redpaxos.client.ephemeral import add_callback
 from redpaxos.client.forgetting import forget_decrees, list_decrees, trim_log
+from redpaxos.client.lookup import Lookup, look_up
 from redpaxos.client.producer import Producer
 from redpaxos.client.stream import Stream, append_of, execute_append
 from redpaxos.decisions import Decision
@@ -349,6 +351,18 @@ class Client(Described):
         last_revision = checked_last_revision(if_last_revision)
         append = Append(request_id, to_json_batch(values), is_batch=True, if_last_revision=last_revision)
         return execute_append(self._thread, append, timeout)
+
+    def lookup(self, id: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Lookup:
+        """Return whether the log has an entry with this id, and at which revision. This proposes nothing.
+
+        >>> bool(cluster.lookup("never proposed"))
+        False
+
+        A quorum confirms the result, so it includes everything that was committed before the call. Raises NotDoneError
+        if no quorum answers within `timeout` seconds, and RejectedError if the id is invalid or the cluster has not
+        finalized its upgrade to 0.8.
+        """
+        return look_up(self._thread, id, self._thread.seconds(timeout))
 
     def stream(self, name: str) -> Stream:
         """Return the stream with this name, which has 1 to 256 characters. This sends no request."""

@@ -14,12 +14,15 @@
 """
 
 import json
+import logging
 import math
 from decimal import Decimal, InvalidOperation
 from functools import partial
 from typing import Any, NamedTuple
 from zlib import crc32
 
+from redpaxos.channels.request_lines import log_request
+from redpaxos.channels.request_lines import logger as request_logger
 from redpaxos.decisions import Decision
 from redpaxos.errors import (
     CLOSED,
@@ -288,6 +291,7 @@ class Commands:
             if reservation.turn is not None and not attempts.ended.outcomes:
                 raise self._connection.window_timeout_error(timeout)
             if not attempts.ended.outcomes:
+                log_request(self._connection.name, group, request_id, f"timed out after {timeout} s")
                 self._suspect(attempts.asked)
                 raise self._connection.silence(f"no answer within {timeout} s")
             self._answered = attempts.asked
@@ -331,6 +335,9 @@ class Commands:
         attempt_seconds = _FIRST_ATTEMPT_SECONDS
         pause = 0.0
         while True:
+            if proposer is None and request_logger.isEnabledFor(logging.DEBUG):
+                awaited = "the leader" if group == LOG else "a proposer"
+                log_request(connection.name, group, request_id, f"waiting until {awaited} is found")
             while proposer is None:
                 proposer = await self._search(group, attempts.asked, may_stay=loop.now < stay_until)
             if attempts.ended.outcomes:

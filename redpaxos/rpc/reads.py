@@ -18,10 +18,18 @@ from redpaxos.errors import ForgottenError, NotDoneError, RejectedError, Trimmed
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Range, encode
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
-from redpaxos.paxos.messages.log import LogStart, ReadSelection, ReadSlots, SelectedPage, SlotsPage
+from redpaxos.paxos.messages.log import (
+    IdPosition,
+    LogStart,
+    LookUpId,
+    ReadSelection,
+    ReadSlots,
+    SelectedPage,
+    SlotsPage,
+)
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
-from redpaxos.paxos.releases import ROOM_RELEASE
+from redpaxos.paxos.releases import LOOKUP_RELEASE, ROOM_RELEASE
 from redpaxos.rpc.connection import Connection, Response
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, answers, leads
@@ -285,6 +293,29 @@ class Reads:
 
         The page comes from `node` if given, or else from the leader. Returns None if no quorum confirms it in time.
         """
+        page = await self._confirmed(question, (LogPage, SlotsPage, SelectedPage, LogStart), node, timeout)
+        if not isinstance(page, AnyPage):
+            return None
+        self._note_entries(page)
+        return page
+
+    async def look_up(self, command_id: str, timeout: float) -> IdPosition:
+        """Return the position of an id in the log, which reflects every slot chosen before this call.
+
+        Raises NotDoneError without a quorum, and RejectedError if the cluster's release lacks lookups.
+        """
+        deadline = self._loop.now + timeout
+        await self._leaders.require_release(LOOKUP_RELEASE, "looking up an id", timeout)
+        position = await self._confirmed(LookUpId(0, command_id), (IdPosition,), "", deadline - self._loop.now)
+        if not isinstance(position, IdPosition):
+            raise self._silence("a quorum", timeout)
+        self.seen_revision = max(self.seen_revision, position.revision)  # Later reads have to include the entry.
+        return position
+
+    async def _confirmed(
+        self, question: PageRequest | LookUpId, kinds: tuple[type, ...], node: str, timeout: float
+    ) -> WireMessage | None:
+        """Return a response of one of these kinds from a node that has just served a linearizable read, or None."""
         loop = self._loop
         deadline = loop.now + timeout
         node = node or self._only_node
@@ -296,8 +327,7 @@ class Reads:
             # A search that finds no leader has used up the time, so nothing is sent in that case.
             target = leader.node if leader is not None else node
             page = await self._page_after_read(target, question, attempt_seconds, deadline)
-            if isinstance(page, AnyPage):
-                self._note_entries(page)
+            if isinstance(page, kinds):
                 return page
             self._leaders.suspect(leader)
             await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
@@ -307,7 +337,7 @@ class Reads:
         return None
 
     async def _page_after_read(
-        self, node: str, question: PageRequest, attempt_seconds: float, deadline: float
+        self, node: str, question: PageRequest | LookUpId, attempt_seconds: float, deadline: float
     ) -> WireMessage | None:
         """Send one node a linearizable read, and then request the page, without retries.
 

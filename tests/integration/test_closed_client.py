@@ -24,6 +24,7 @@ ASK: dict[str, Callable[[Client], object]] = {
     "follow": lambda client: list(client.log(follow=True)),
     "learned": lambda client: client.learned("colour"),
     "end": lambda client: client.end_revision(),
+    "lookup": lambda client: client.lookup("a"),
     "status": lambda client: client.status(),
     "lead": lambda client: client.transfer_lead("n1"),
     "put": lambda client: client.kv.put("k", "v"),

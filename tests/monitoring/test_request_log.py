@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from redpaxos import ConflictError
+from redpaxos import ConflictError, NotDoneError, OutcomeUnknownError
 from redpaxos.actors.request_log import RequestLog
 from redpaxos.paxos.effects import Announcement
 from redpaxos.testing import LocalCluster
@@ -85,6 +85,15 @@ def test_a_proposal_without_a_quorum_is_logged_as_waiting_until_it_is_given_up(n
     nodes.publish({"id": "a", "value": SECRET})
     lines(f"{leader}: request 'a': waiting for ", "s after it arrived")
     lines(f"{leader}: request 'a': outcome unknown: no quorum")
+
+
+def test_a_client_logs_that_it_finds_no_leader(nodes, lines):
+    client = nodes.connect()
+    nodes.cut_off(client)
+    with pytest.raises((NotDoneError, OutcomeUnknownError)):
+        client.propose(SECRET, id="a", timeout=0.5)
+    lines(f"{client.name}: request 'a': waiting until the leader is found")
+    lines(f"{client.name}: request 'a': timed out after 0.5 s")
 
 
 def test_a_chosen_value_that_is_not_json_is_logged_without_an_error(lines):

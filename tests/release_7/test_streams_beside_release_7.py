@@ -31,6 +31,7 @@ def require_refusals(cluster, client):
         lambda: client.append_to_streams({"ann": ["ignored"], "bob": ["ignored"]}, if_versions={"bob": 9}),
         produce,
         ann.last_version,
+        lambda: client.lookup("first"),
         lambda: next(ann.read()),
         lambda: next(client.log(prefix="a")),
         lambda: next(client.log(since=timedelta(hours=1))),

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, TypeVar
 import click
 
 from redpaxos.cli.commands import client_options, node_option
-from redpaxos.cli.exit_codes import say
-from redpaxos.cli.options import Cluster, Position, Since, StreamName
+from redpaxos.cli.exit_codes import ExitCode, say
+from redpaxos.cli.options import Cluster, Position, Since, StreamName, Text
 from redpaxos.cli.output import print_entry, print_result
 from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, OtherClusterError
@@ -39,7 +39,7 @@ _prefix_option = click.option(
 
 @click.group()
 def log() -> None:
-    """Print, follow or trim the replicated log.
+    """Print, follow, search or trim the replicated log.
 
     The log holds every chosen value once, in the same order on every node. `show` and `tail` print proposed values by
     revision. `slots` also prints recent key-value operations and the cluster's internal actions.
@@ -208,6 +208,34 @@ def slots(
         found = follow_with_retries(read, from_slot, lambda logged: logged.slot) if follow else read(from_slot)
         for logged in found:
             printer.show(logged)
+
+
+@log.command(cls=CheckedCommand)
+@click.argument("request_id", metavar="ID", type=Text(may_be_empty=False))
+@client_options()
+def lookup(*, request_id: str, cluster: Cluster, timeout: float, as_json: bool) -> int:
+    """Print the revision of the proposal with an ID.
+
+    Proposes nothing. A quorum confirms the result, so it includes everything that was committed before the command
+    started. A proposal that is still in flight may be committed later.
+
+    Exits with 3 if the ID is not in the log. Once the cluster has forgotten any ID (`duplicate_window_days`), it exits
+    with 5 instead, because the ID may have expired. With -o json, prints the fields id, status, revision, trimmed and
+    first_id_revision.
+    """
+    with cluster.connect() as client:
+        found = client.lookup(request_id, timeout=timeout)
+    if found:
+        text = f"is committed at revision {found.revision}" + (", whose value is trimmed" if found.trimmed else "")
+        code = ExitCode.DONE
+    elif found.status == "absent":
+        text = "is not in the log"
+        code = ExitCode.NO
+    else:
+        text = f"is not in the log, or has expired: the ids before revision {found.first_id_revision} are forgotten"
+        code = ExitCode.UNKNOWN
+    print_result(found, f"id {request_id!r} {text}", as_json=as_json)
+    return code
 
 
 @log.command(cls=CheckedCommand)

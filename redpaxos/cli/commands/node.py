@@ -16,7 +16,6 @@ from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import (
     Cluster,
     FilePath,
-    Seconds,
     env_option,
     log_level_option,
     output_option,
@@ -162,7 +161,13 @@ def node() -> None:
 )
 @log_level_option()
 @with_cluster
-@unused_option("--timeout", "unused_timeout", type=Seconds(), reason="a node waits for Redis until it is stopped")
+@unused_option(
+    "--timeout",
+    "unused_timeout",
+    envvar="REDPAXOS_TIMEOUT",
+    metavar="DURATION",
+    reason="a node waits for Redis until it is stopped",
+)
 @output_option
 @click.pass_context
 def run(

@@ -1,0 +1,44 @@
+"""Find out whether the log has an entry with an id, without proposing anything."""
+
+from msgspec import Struct
+
+from redpaxos.errors import RejectedError
+from redpaxos.paxos.messages.log import IdStatus
+from redpaxos.rpc.arguments import checked_id
+from redpaxos.rpc.thread import ClientThread
+
+
+class Lookup(Struct, frozen=True):
+    """What the log knows of an id. It is truthy only if the id is committed.
+
+    >>> revision = cluster.propose("paid", id="order-7").revision
+    >>> cluster.lookup("order-7").revision == revision
+    True
+    >>> cluster.lookup("order-8").status
+    'absent'
+
+    - `status` is "committed", "absent" or "absent_or_expired". The last one replaces "absent" once the cluster has
+      forgotten any id: the id may then have belonged to an entry below `first_id_revision`.
+    - `revision` is that of the id's entry, or of the first entry of its batch. It is None unless the id is committed.
+    - `trimmed` is whether that entry's value has been deleted.
+
+    A proposal that is still in flight is absent, and may be committed later.
+    """
+
+    id: str
+    status: IdStatus
+    revision: int | None
+    trimmed: bool
+    first_id_revision: int
+
+    def __bool__(self) -> bool:
+        return self.revision is not None
+
+
+def look_up(thread: ClientThread, command_id: str, timeout: float) -> Lookup:
+    """Implement Client.lookup()."""
+    if not command_id:  # checked_id() would generate one.
+        raise RejectedError(f"expected the id of a proposal, found {command_id!r}")
+    position = thread.run(thread.engine.reads.look_up, checked_id(command_id), timeout)
+    revision = position.revision or None
+    return Lookup(command_id, position.status, revision, position.is_trimmed, position.first_id_revision)

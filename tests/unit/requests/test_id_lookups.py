@@ -1,0 +1,93 @@
+"""A lookup gives an id's revision, or says that the id is absent or may have expired, and proposes nothing."""
+
+import json
+from typing import Any
+
+import pytest
+
+from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.messages.local import Chosen, Deposed, JsonRead
+from redpaxos.paxos.messages.log import IdPosition, LookUpId, Selection
+from redpaxos.paxos.published.address import is_read
+from redpaxos.paxos.published.channels import parse_request
+from redpaxos.paxos.requests.id_lookups import IdLookupHandler
+from redpaxos.paxos.values import Command, Trim, Upgrade
+from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
+from tests.unit.requests.test_json_reads import NO_LEADER, TIMER, Leader
+
+
+def lookup(command_id: str) -> JsonRead:
+    return JsonRead(Selection(0), "me", lookup=command_id)
+
+
+def result(leader: Leader, command_id: str) -> Any:
+    """Return the reply to a published lookup, which must wait for a quorum."""
+    assert leader.cycle(TIMER) == leader.cycle(lookup(command_id)) == []
+    (answer,) = leader.confirm()
+    assert answer.pop("lookup") == command_id
+    assert not leader.effects.persist
+    return answer
+
+
+def test_an_id_is_committed_or_absent() -> None:
+    leader = Leader(batch(BLUE, RED))
+    assert result(leader, RED.id) == {"status": "committed", "revision": 2, "first_id_revision": 1}
+    assert result(leader, "other") == {"status": "absent", "first_id_revision": 1}
+
+
+def test_an_expired_id_cannot_be_told_from_an_absent_one() -> None:
+    kept = Command("kept", b"1")
+    leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED, kept), encode_batch(FIRST, [Trim(3, 2)]))
+    expired = {"status": "absent_or_expired", "first_id_revision": 2}
+    assert result(leader, BLUE.id) == result(leader, "other") == expired
+    assert result(leader, RED.id) == {"status": "committed", "revision": 2, "trimmed": True, "first_id_revision": 2}
+    assert "trimmed" not in result(leader, kept.id)
+
+
+def test_a_lookup_includes_what_is_chosen_before_its_confirmation() -> None:
+    leader = Leader()
+    assert leader.cycle(lookup(BLUE.id)) == leader.cycle(Chosen(0, FIRST, batch(BLUE))) == []
+    assert leader.confirm()[0]["revision"] == 1
+
+
+def test_a_deposed_leader_does_not_call_an_id_absent() -> None:
+    leader = Leader()
+    assert leader.cycle(lookup("a")) == []
+    assert leader.cycle(Deposed(COMPETING_BALLOT)) == [{"lookup": "a", "reason": NO_LEADER["reason"]}]
+
+
+def test_a_client_gets_the_position_and_nothing_is_written() -> None:
+    effects = IdLookupHandler(Leader(batch(BLUE, RED)).store).handle("client-1", LookUpId(7, RED.id))
+    assert [(send.target, send.message) for send in effects.send] == [("client-1", IdPosition(7, 2, 1, 1))]
+    assert not effects.persist
+
+
+@pytest.mark.parametrize("command_id", ["a", None])
+def test_the_field_is_refused_until_the_upgrade_is_finalized(command_id: str | None) -> None:
+    with pytest.raises(MalformedError, match=r'^unknown: "lookup" needs release 8'):
+        parse_request(json.dumps({"lookup": command_id, "reply": "me"}).encode(), release=7)
+
+
+def test_a_lookup_is_queued_and_parsed_as_a_read() -> None:
+    payload = b'{"lookup": "a", "reply": "me", "id": "mine", "value": null}'
+    assert is_read(payload)
+    assert parse_request(payload) == JsonRead(Selection(0), "me", "mine", "a")
+
+
+@pytest.mark.parametrize(
+    ("fields", "reason"),
+    [
+        ({"value": 1}, "takes only"),
+        ({"values": [1]}, "takes only"),
+        ({"decree": "d"}, "takes only"),
+        ({"read": 1}, "takes only"),
+        ({"reply": None}, 'needs a "reply"'),
+        ({"lookup": ""}, "1 to 128 characters"),
+        ({"lookup": "a" * 129}, "1 to 128 characters"),
+        ({"lookup": 7}, "must be a string"),
+    ],
+)
+def test_an_invalid_lookup_is_refused(fields: dict[str, Any], reason: str) -> None:
+    with pytest.raises(MalformedError, match=reason):
+        parse_request(json.dumps({"lookup": "a", "reply": "me"} | fields).encode())
