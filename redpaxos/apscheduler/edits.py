@@ -79,6 +79,23 @@ def has_same_schedule(job: Job, stored: Stored, made_after: float) -> bool:
     return _are_equivalent(job.trigger, former["trigger"], made_after) and _follows_trigger(job)
 
 
+def describe_replaced(job: Job, value: Value, *, is_starting: bool, made_after: float) -> str:
+    """Describe the stored job if it may be another application's. Return "" if `job` seems to be the same job.
+
+    A different trigger counts only while the scheduler starts, and only if it repeats, because programs routinely
+    reschedule their own jobs by adding them again. `made_after` is as for has_same_schedule().
+    """
+    former = _readable_state(value)
+    if former is None:
+        return "a job that this process cannot read"
+    if former["func"] != job.func_ref:
+        return f"a job that called {former['func']!r}"
+    is_one_off = isinstance(job.trigger, DateTrigger) and isinstance(former["trigger"], DateTrigger)
+    if is_starting and not is_one_off and not _are_equivalent(job.trigger, former["trigger"], made_after):
+        return f"a job with the trigger {str(former['trigger'])!r}"
+    return ""
+
+
 def _readable_state(value: Value) -> Any:
     """Return the state of a stored job, or None if unpickling fails, as when this host lacks the job's module."""
     try:

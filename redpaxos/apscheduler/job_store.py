@@ -16,7 +16,7 @@ from typing import Any
 from apscheduler.job import Job
 from apscheduler.jobstores.base import BaseJobStore, ConflictingIdError, JobLookupError
 
-from redpaxos.apscheduler.edits import has_same_schedule, with_stored_schedule, without_reserved_runs
+from redpaxos.apscheduler.edits import describe_replaced, has_same_schedule, with_stored_schedule, without_reserved_runs
 from redpaxos.apscheduler.host import ReservedJob, SchedulerHost
 from redpaxos.apscheduler.lateness import Streak
 from redpaxos.apscheduler.reservations import Reservations
@@ -26,6 +26,8 @@ from redpaxos.client.shared import Cluster, checked_cluster
 from redpaxos.errors import RejectedError
 from redpaxos.once.decorator import client_for_jobs
 from redpaxos.recipes.exemption import QuotaExemption
+
+_log = getLogger(__name__)
 
 _GAP_SECONDS = 0.1
 """If a call follows the previous call within this time, the program was probably blocked on the store."""
@@ -45,7 +47,9 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
 
     - `cluster` is a client, or a function that returns one. Each process calls the function once. The default is
       `redpaxos.connect`.
-    - Stores with the same `name` have the same jobs, and see each other's changes within half a second.
+    - Stores with the same `name` have the same jobs, and see each other's changes within half a second. Give each
+      application its own name. The store logs a warning if `replace_existing` replaces a job that has another function
+      or, during `start()`, another repeating trigger.
     - A host that lacks a job's function or executor logs that once, and leaves the job to the others.
     - Adding a job again does not repeat a run, because the store remembers the job's last run for a week. The job keeps
       its next run time if the trigger is unchanged. A paused job resumes.
@@ -65,7 +69,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         check_private_parts()
         self._cluster = checked_cluster(cluster)
         self._name = name
-        self._exemption = QuotaExemption(getLogger(__name__))
+        self._exemption = QuotaExemption(_log)
         self._made_at = time.time()
         # A program that adds many jobs for "now" waits for the store between them, which must not make the jobs late.
         # So all jobs of such a series of calls count as added when the series began.
@@ -150,7 +154,9 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
                 if is_missing and value is not None:
                     raise JobLookupError(job.id)
                 if value == stored.value or self._timetable().replace(stored, value):
-                    return
+                    break
+            if job is self._conflicting and stored.value:
+                self._warn_if_foreign(job, stored.value)
 
     def remove_job(self, job_id: str) -> None:
         """Remove a job. Raises JobLookupError if the store does not have it."""
@@ -196,15 +202,30 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         This is the case if the job is re-added with the same trigger, or if modify_job() changes only other fields.
         """
         if job is self._conflicting:
-            # On startup, a scheduler adds jobs that the program may have defined at any time since the store was
-            # created.
-            added_after = self._made_at if self._host.is_stopped else self._busy.since
-            return has_same_schedule(job, stored, added_after - _TRIGGER_AGE_SECONDS)
+            return has_same_schedule(job, stored, self._earliest_trigger_time())
         if self._looked_up is None:
             return False
         # modify_job() looks the job up, changes that object, and passes the same object to update_job().
         looked_up, trigger, next_run = self._looked_up
         return looked_up is job and (trigger, next_run) == (job.trigger, job.next_run_time)
+
+    def _earliest_trigger_time(self) -> float:
+        """Return the earliest time at which the program may have created the trigger of the job that it is adding."""
+        # On startup, a scheduler adds jobs that the program may have defined at any time since the store was created.
+        added_after = self._made_at if self._host.is_stopped else self._busy.since
+        return added_after - _TRIGGER_AGE_SECONDS
+
+    def _warn_if_foreign(self, job: Job, replaced: Value) -> None:
+        """Log a warning if an added job has replaced one that may belong to another application."""
+        made_after = self._earliest_trigger_time()
+        if description := describe_replaced(job, replaced, is_starting=self._host.is_stopped, made_after=made_after):
+            _log.warning(
+                "job %.200r has replaced %.300s in the job store %.200r. That is expected if you have changed the job; "
+                "if another application uses the same id, give each application its own JobStore(name=...)",
+                job.id,
+                description,
+                self._name,
+            )
 
     def _remove(self, job_id: str) -> bool:
         """Remove a job and return whether it existed. Retries if the job is modified concurrently."""

@@ -253,6 +253,38 @@ def test_a_job_that_a_wrong_clock_moved_far_ahead_can_be_corrected(start, now):
     assert reserved(store, now) == {"job": [now]}
 
 
+@pytest.mark.parametrize(
+    ("name", "function", "hours", "replaced"),
+    [
+        ("default", RUN, 1, ""),
+        ("default", "time:time", 1, f"a job that called {RUN!r}"),
+        ("default", RUN, 2, "a job with the trigger 'interval[1:00:00]'"),
+        ("billing", "time:time", 2, ""),
+    ],
+    ids=["another host", "another function", "another trigger", "another store"],
+)
+def test_replacing_the_job_of_another_application_logs_a_warning(
+    client, start, caplog, *, name, function, hours, replaced
+):
+    first, _ = start()
+    first.add_job(RUN, "interval", hours=1, id="cleanup")
+    second = BackgroundScheduler(jobstores={"default": JobStore(client, name=name)}, timezone=UTC)
+    second.add_job(function, "interval", hours=hours, id="cleanup", replace_existing=True)
+    second.start(paused=True)
+    second.shutdown()
+    assert caplog.text.count("JobStore(name=") == bool(replaced)
+    assert not replaced or f"job 'cleanup' has replaced {replaced} in the job store 'default'" in caplog.text
+    assert first.get_job("cleanup").func_ref == (function if name == "default" else RUN)
+
+
+def test_a_program_that_reschedules_or_modifies_its_own_job_gets_no_warning(start, caplog):
+    scheduler, _ = start()
+    for hours in (1, 2):
+        scheduler.add_job(RUN, "interval", hours=hours, id="cleanup", replace_existing=True)
+    scheduler.modify_job("cleanup", func="time:time")
+    assert "has replaced" not in caplog.text
+
+
 def test_a_job_that_one_host_cannot_import_is_left_to_the_others(start, now, monkeypatch, caplog):
     scheduler, store = start()
     scheduler.add_job(RUN, "date", run_date=now, id="new")
