@@ -1,0 +1,128 @@
+"""Run the pods of the StatefulSet as local processes, in place of a kubelet and a container runtime.
+
+Each claim is a directory. A pod gets the arguments, variables and secret of its specification, and is ready while its
+readiness probe passes. A pod whose image has the tag `broken` never starts.
+"""
+
+import base64
+import os
+import shlex
+import subprocess
+import sys
+import urllib.request
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+from threading import Event
+from typing import Any, NamedTuple
+from urllib.error import HTTPError, URLError
+
+from redpaxos.cli.child_process import die_with
+from tests.kubernetes.control_plane import ControlPlane
+from tests.pods import environment_of, mount_secret
+from tests.servers import free_port
+
+_POLL_SECONDS = 0.3
+
+
+class Container(NamedTuple):
+    """A node's process."""
+
+    process: "subprocess.Popen[bytes]"
+    probe_url: str
+
+
+class Kubelet:
+    """Serves one namespace; use it in a `with` statement."""
+
+    def __init__(self, plane: ControlPlane, namespace: str, directory: Path) -> None:
+        # The number of ready pods at each poll.
+        self.ready_counts: list[int] = []
+        self._plane = plane
+        self._path = f"/api/v1/namespaces/{namespace}"
+        self._directory = directory
+        self._containers: dict[str, Container] = {}
+        self._stopped = Event()
+        self._pool = ThreadPoolExecutor(1)
+
+    def __enter__(self) -> "Kubelet":
+        self._running = self._pool.submit(self._run)
+        return self
+
+    def __exit__(self, *error: object) -> None:
+        self._stopped.set()
+        self._pool.shutdown()
+        self._running.result()
+
+    def _run(self) -> None:
+        try:
+            while not self._stopped.wait(_POLL_SECONDS):
+                self._poll()
+        finally:
+            for container in self._containers.values():
+                container.process.kill()
+                container.process.wait()
+
+    def _poll(self) -> None:
+        pods = {pod["metadata"]["uid"]: pod for pod in self._plane.request(f"{self._path}/pods")["items"]}
+        self.ready_counts.append(sum(map(is_ready, pods.values())))
+        for uid in self._containers.keys() - pods.keys():
+            process = self._containers.pop(uid).process
+            process.terminate()
+            process.wait()
+        for uid, pod in pods.items():
+            try:
+                if uid not in self._containers and not pod["spec"]["containers"][0]["image"].endswith(":broken"):
+                    self._containers[uid] = self._start(pod)
+                self._report(pod, uid in self._containers and _passes(self._containers[uid].probe_url))
+            except HTTPError as error:
+                error.close()
+                # The pod has changed or is gone, or its claim does not exist yet.
+                if error.code not in (404, 409):
+                    raise
+
+    def _start(self, pod: dict[str, Any]) -> Container:
+        name, (container,) = pod["metadata"]["name"], pod["spec"]["containers"]
+        claim = self._plane.request(f"{self._path}/persistentvolumeclaims/data-{name}")
+        secret = self._plane.request(f"{self._path}/secrets/redpaxos")["data"]
+        mount = self._directory / pod["metadata"]["uid"]
+        mount_secret(pod["spec"], {key: base64.b64decode(value).decode() for key, value in secret.items()}, mount)
+        for variable in container["env"]:
+            variable.get("valueFrom", {}).get("fieldRef", {}).pop("apiVersion", None)  # The server adds this default.
+        variables = environment_of(container, mount, name)
+        variables["REDPAXOS_DATA_DIR"] = str(self._directory / claim["metadata"]["uid"])
+        # The tests' `kubectl exec` reads this file.
+        (self._directory / f"{name}.env").write_text(shlex.join(f"{key}={value}" for key, value in variables.items()))
+        address = f"127.0.0.1:{free_port()}"
+        arguments = [word.replace("0.0.0.0:9400", address) for word in container["args"]]
+        assert address in arguments
+        process = subprocess.Popen(
+            [sys.executable, "-m", "redpaxos", *arguments],
+            env=variables,
+            preexec_fn=die_with(os.getpid()),  # noqa: PLW1509 - two system calls, which take no lock.
+        )
+        return Container(process, f"http://{address}{container['readinessProbe']['httpGet']['path']}")
+
+    def _report(self, pod: dict[str, Any], passes: bool) -> None:
+        if pod["status"]["phase"] == "Running" and is_ready(pod) == passes:
+            return
+        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(passes)}]}
+        # The version keeps the report from reaching a new pod with the same name.
+        body = {"metadata": {"resourceVersion": pod["metadata"]["resourceVersion"]}, "status": status}
+        self._plane.request(f"{self._path}/pods/{pod['metadata']['name']}/status", body, "PATCH")
+
+
+def is_ready(pod: dict[str, Any]) -> bool:
+    """Return whether the API server regards a pod as ready."""
+    return any(each["type"] == "Ready" and each["status"] == "True" for each in pod["status"].get("conditions", ()))
+
+
+def _passes(url: str) -> bool:
+    with suppress(URLError, ConnectionError, TimeoutError):
+        try:
+            urllib.request.build_opener(urllib.request.ProxyHandler({})).open(url, timeout=30).close()
+        except HTTPError as error:
+            error.close()
+            return False
+        return True
+    return False

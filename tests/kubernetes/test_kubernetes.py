@@ -1,0 +1,161 @@
+"""The manifests, the rollout script and the manual's Kubernetes steps, with a real API server and real controllers."""
+
+import os
+import re
+import secrets
+import shutil
+import signal
+import subprocess
+import sysconfig
+from contextlib import ExitStack
+
+import pytest
+
+from tests.integration.cluster import eventually
+from tests.kubernetes.control_plane import DEADLINE_SECONDS, control_plane
+from tests.kubernetes.kubelet import Kubelet, is_ready
+from tests.readme.pages import ROOT, blocks
+from tests.servers import RedisServer
+
+pytestmark = [pytest.mark.prove, pytest.mark.needs("Linux", "openssl")]
+
+NODES = "redpaxos-0 redpaxos-1 redpaxos-2"
+# Without a kubelet the API server cannot execute a command in a pod, so it runs here with the pod's variables.
+PRELUDE = """set -euo pipefail
+kubectl() {
+    if [ "$1" != exec ]; then command kubectl "$@"; return; fi
+    local pod
+    for word; do shift; [ "$word" != -- ] || break; pod=$word; done
+    eval "env $(cat "$PODS/$pod.env")" '"$@"'
+}
+"""
+
+
+class Namespace:
+    """A new namespace, and an operator's shell in a copy of docs/deploy."""
+
+    def __init__(self, plane, directory):
+        self.plane = plane
+        self.name = f"test-{secrets.token_hex(4)}"
+        self.files = shutil.copytree(ROOT / "docs/deploy", directory / "files")
+        self.pods_directory = directory / "pods"
+        self.environment = plane.environment(self.name) | {"PODS": str(self.pods_directory)}
+        self.environment["PATH"] = f"{sysconfig.get_path('scripts')}:{self.environment['PATH']}"
+        # The API server rejects a pod that violates the strictest security profile.
+        labels = {"pod-security.kubernetes.io/enforce": "restricted"}
+        plane.request("/api/v1/namespaces", {"metadata": {"name": self.name, "labels": labels}}, "POST")
+        eventually(lambda: plane.has(f"/api/v1/namespaces/{self.name}/serviceaccounts/default"), DEADLINE_SECONDS)
+
+    def run(self, script):
+        """Run a script that must succeed, and return its output."""
+        command = ["bash", "-c", PRELUDE + script]
+        result = subprocess.run(
+            command, cwd=self.files, env=self.environment, capture_output=True, text=True, check=False, timeout=600
+        )
+        assert result.returncode == 0, f"{script}\n{result.stdout}{result.stderr}"
+        return result.stdout
+
+    def pods(self):
+        return self.plane.request(f"/api/v1/namespaces/{self.name}/pods")["items"]
+
+    def tags(self):
+        return [pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in self.pods()]
+
+    def await_ready(self):
+        eventually(lambda: sum(map(is_ready, self.pods())) == 3, DEADLINE_SECONDS)
+
+
+def steps(page, test):
+    return [block.text for block in blocks(page) if block.argument == test.__name__]
+
+
+@pytest.fixture(scope="module")
+def plane(tmp_path_factory):
+    with control_plane(tmp_path_factory.mktemp("kubernetes")) as plane:
+        yield plane
+
+
+@pytest.fixture
+def namespace(plane, tmp_path):
+    return Namespace(plane, tmp_path)
+
+
+def load_users(namespace, server, cluster):
+    for line in namespace.run(f"sh acl.sh {cluster} {NODES}").splitlines()[1:]:
+        server.cli("ACL", "SETUSER", *line.split()[1:])
+
+
+@pytest.fixture
+def deployed(namespace):
+    """Deploy a cluster with one key as the manual says, and return its Redis server and its kubelet."""
+    with RedisServer() as server, Kubelet(namespace.plane, namespace.name, namespace.pods_directory) as kubelet:
+        setup = next(block.text for block in blocks("docs/deployment.md") if "cat > config.toml" in block.text)
+        namespace.run(re.sub(r"(?s)redis = \[.*?\]", f'redis = "{server.url}"', setup) + "touch ca.pem")
+        load_users(namespace, server, "main")
+        (create,) = steps("docs/deployment.md", test_the_manifests_are_accepted)
+        namespace.run(f"sh acl.sh main {NODES} > users.acl\n{create}")
+        namespace.await_ready()
+        namespace.run("kubectl exec redpaxos-0 -- redpaxos kv put colour blue --timeout 60")
+        yield server, kubelet
+
+
+@pytest.mark.parametrize("apply", ["kubectl apply", "kubectl apply --server-side"])
+def test_the_manifests_are_accepted(namespace, apply):
+    for _ in range(2):
+        namespace.run(f"{apply} -f kubernetes.yaml -f kubernetes-backup.yaml -f kubernetes-backup-reader.yaml")
+    eventually(lambda: len(namespace.pods()) == 4, DEADLINE_SECONDS)
+
+
+@pytest.mark.parametrize("apply", ["kubectl apply", "kubectl apply --server-side"])
+def test_the_manifest_applies_over_the_stateful_set_of_0_6(namespace, apply):
+    (upgrade,) = steps("docs/deployment.md", test_the_manifest_applies_over_the_stateful_set_of_0_6)
+    namespace.run(f"{apply} -f {ROOT}/tests/release_6/kubernetes.yaml")
+    eventually(lambda: len(namespace.pods()) == 3, DEADLINE_SECONDS)
+    before = [pod["metadata"]["uid"] for pod in namespace.pods()]
+    # If Kubernetes ever accepts this, the manual no longer needs its patch.
+    rejection = namespace.run(
+        "! kubectl apply --server-side --force-conflicts --dry-run=server -f kubernetes.yaml 2>&1"
+    )
+    assert "spec.updateStrategy.rollingUpdate" in rejection
+    namespace.run(upgrade)
+    path = f"/apis/apps/v1/namespaces/{namespace.name}/statefulsets/redpaxos"
+    applied = namespace.plane.request(path)
+    assert applied["spec"]["updateStrategy"] == {"type": "OnDelete"}
+    generation = applied["metadata"]["generation"]
+    eventually(lambda: namespace.plane.request(path)["status"]["observedGeneration"] == generation, DEADLINE_SECONDS)
+    assert [pod["metadata"]["uid"] for pod in namespace.pods()] == before
+
+
+def test_a_rollout_keeps_the_quorum_even_with_a_broken_image(namespace, deployed):
+    _, kubelet = deployed
+    (rollout,) = steps("docs/deployment.md", test_a_rollout_keeps_the_quorum_even_with_a_broken_image)
+    kubelet.ready_counts.clear()
+    with ExitStack() as stack:
+        command = ["bash", "-ec", rollout.replace(":TAG", ":broken")]
+        options = {"cwd": namespace.files, "env": namespace.environment, "stdout": subprocess.PIPE, "text": True}
+        script = stack.enter_context(subprocess.Popen(command, start_new_session=True, **options))
+        stack.callback(os.killpg, script.pid, signal.SIGKILL)
+        rounds = (line for line in script.stdout if "pods are updated" in line)
+        assert [next(rounds) for _ in range(3)] == ["0 of 3 pods are updated and ready\n"] * 3
+    assert sorted(namespace.tags()) == ["broken", "latest", "latest"]
+    namespace.run(rollout.replace(":TAG", ":new"))
+    assert namespace.tags() == ["new"] * 3
+    assert min(kubelet.ready_counts) == 2
+    assert namespace.run("kubectl exec redpaxos-2 -- redpaxos kv get colour --timeout 60").strip() == "blue"
+
+
+def test_the_recovery_on_kubernetes_works_as_printed(namespace, deployed):
+    server, _ = deployed
+    rescue, restart_empty, restore = steps("docs/backup.md", test_the_recovery_on_kubernetes_works_as_printed)
+    status = "kubectl exec redpaxos-0 -- redpaxos status --timeout 10 || true"
+    (first_id,) = re.findall(r"^cluster id: (\w+)", namespace.run(status), re.MULTILINE)
+    namespace.run(f"""sed -i '1i cluster_id = "{first_id}"' config.toml""")
+    namespace.run("kubectl exec redpaxos-0 -- redpaxos status --check --node redpaxos-0 --timeout 60")
+    namespace.run("kubectl delete pvc data-redpaxos-1 data-redpaxos-2; kubectl delete pod redpaxos-1 redpaxos-2")
+    namespace.run(rescue)
+    load_users(namespace, server, "main2")
+    namespace.run(restart_empty)
+    namespace.run(restore)
+    assert namespace.run("kubectl exec redpaxos-1 -- redpaxos kv get colour --timeout 60").strip() == "blue"
+    (second_id,) = re.findall(r"^cluster id: (\w+)", namespace.run(status), re.MULTILINE)
+    assert second_id != first_id
