@@ -1,9 +1,15 @@
 #!/bin/sh
-# Print a Redis ACL file for a cluster: sh acl.sh CLUSTER NODE... > users.acl
+# Print a Redis ACL file for a cluster: sh acl.sh [--prefix PREFIX] [--own-channels] CLUSTER NODE... > users.acl
 #
 # It has the users of docs/security.md and `admin`, and disables `default`. Each user's name and password are in
 # USER.login in the current directory, in the format of --credentials-file. Missing files get a random password.
-# The output contains only hashes of the passwords.
+# The output contains only hashes of the passwords. To rotate a password, rename USER.login to USER.retiring: the user
+# then gets a new password, and keeps the old one for as long as that file exists.
+#
+# --prefix PREFIX  Begin each user's name with PREFIX, and omit `admin` and `default`. Append this output to the ACL file
+#                  of a server that has other users, such as those of another cluster.
+# --own-channels   Deny PSUBSCRIBE, so that users can subscribe only to this cluster's channels. The ACL then cannot tell
+#                  a node's messages from a client's, so sign the messages.
 set -eu
 umask 077
 
@@ -12,39 +18,83 @@ fail() {
     exit 2
 }
 
-[ $# -ge 2 ] || fail "usage: sh acl.sh CLUSTER NODE..."
-for name; do
-    case $name in
-        "" | *[!A-Za-z0-9_.-]*) fail "'$name' is not a name: use letters, digits, _, . and -, with one argument for each node" ;;
+check_name() {
+    case $1 in
+        "" | *[!A-Za-z0-9_.-]*) fail "'$1' is not a name: use letters, digits, _, . and -, with one argument for each node" ;;
+        --*) echo "acl.sh: '$1' is used as a name; the options are --prefix and --own-channels, before the cluster" >&2 ;;
     esac
+}
+
+prefix=
+own_channels=
+while [ $# -ge 2 ]; do
+    case $1 in
+        --prefix) check_name "$2"; prefix=$2; shift 2 ;;
+        --own-channels) own_channels=yes; shift ;;
+        *) break ;;
+    esac
+done
+[ $# -ge 2 ] || fail "usage: sh acl.sh [--prefix PREFIX] [--own-channels] CLUSTER NODE..."
+for name; do
+    check_name "$name"
 done
 cluster=$1
 shift
 repeated=$(printf '%s\n' default admin app door "$@" | sort | uniq -d)
 [ -z "$repeated" ] || fail "each node needs its own user, and this name is taken: $repeated"
 
-user() {
-    if [ ! -e "$1.login" ]; then
-        password=$(openssl rand -hex 32)
-        printf '%s\n' "$1" "$password" >"$1.login"
-    fi
-    password=$(sed -n 2p "$1.login")
-    [ "$(sed -n 1p "$1.login")" = "$1" ] && [ -n "$password" ] || fail "$1.login must have two lines: $1, and a password"
+# Add the password of the user $1 in the file $2 to $hashes.
+add_hash() {
+    password=$(sed -n 2p "./$2")
+    [ "$(sed -n 1p "./$2")" = "$1" ] && [ -n "$password" ] || fail "$2 must have two lines: $1, and a password"
     hash=$(printf %s "$password" | openssl dgst -sha256 -r)
-    users="$users
-user $1 reset on #${hash%% *} $2"
+    hashes="$hashes #${hash%% *}"
 }
 
-internal="&redpaxos:{$cluster.0}:*:from"
+# Add the user $1 with the rules $2 to $users.
+user() {
+    name=$prefix$1
+    if [ ! -e "$name.login" ]; then
+        password=$(openssl rand -hex 32)
+        printf '%s\n' "$name" "$password" >"$name.login"
+    fi
+    hashes=
+    add_hash "$name" "$name.login"
+    if [ -e "$name.retiring" ]; then
+        add_hash "$name" "$name.retiring"
+        echo "acl.sh: $name also keeps its old password, until you delete $name.retiring" >&2
+    fi
+    users="${users}user $name reset on$hashes $2
+"
+}
+
+internal="&redpaxos:{$cluster.0}:*"
+heartbeats="&redpaxos:heartbeat:*"
 answers="&redpaxos:$cluster:chosen &redpaxos:$cluster:rejected &redpaxos:$cluster:reply:*"
-subscribe="(+subscribe +psubscribe allchannels)"
+
+# Add the node or application $1, which publishes as a client and as the sender $2, and on the channels $3.
+participant() {
+    if [ -n "$own_channels" ]; then
+        publish=$internal
+        subscribe="resetchannels +subscribe $internal &redpaxos:$cluster:* $heartbeats"
+    else
+        publish="${2:+$internal:from:$2 }$internal:from:client-*"
+        # Redis allows only the patterns that an ACL lists literally, and a client's pattern contains a random name.
+        subscribe="+subscribe +psubscribe allchannels"
+    fi
+    user "$1" "+client|reply (resetchannels +publish $publish ${3:+$3 }$heartbeats) ($subscribe)"
+}
 
 # Printing comes last, because Redis would load a partial file.
-users="user default reset off"
-user admin "+@all allkeys allchannels"
+users=
+if [ -z "$prefix" ]; then
+    users="user default reset off
+"
+    user admin "+@all allkeys allchannels"
+fi
 for node; do
-    user "$node" "+client|reply (resetchannels +publish $internal:$node $internal:client-* $answers &redpaxos:heartbeat:*) $subscribe"
+    participant "$node" "$node" "$answers"
 done
-user app "+client|reply (resetchannels +publish $internal:client-* &redpaxos:heartbeat:*) $subscribe"
+participant app "" ""
 user door "+ping +unsubscribe +client|setname (resetchannels +publish &redpaxos:$cluster:propose) (resetchannels +subscribe $answers)"
-printf '%s\n' "$users"
+printf %s "$users"
