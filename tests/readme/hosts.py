@@ -20,6 +20,8 @@ from tests.servers import find_server
 _PRELUDE = """set -eu
 systemctl() { echo "systemctl $*"; read -r _; }
 useradd() { :; }
+groupadd() { :; }
+usermod() { echo "usermod $*"; }
 """
 _DEADLINE_SECONDS = 60
 
@@ -37,12 +39,13 @@ class Host:
             **{path: f"{root}{path}" for path in ("/etc/", "/var/lib/")},
             "%S": f"{root}/var/lib",
             "/opt/redpaxos/bin": sysconfig.get_path("scripts"),
+            "-o redpaxos": f"-o {os.getuid()}",
             "-o redis": f"-o {os.getuid()}",
             "-g redpaxos": f"-g {os.getgid()}",
             "bind *": "bind 127.0.0.1",
         }
         self._environment = {name: value for name, value in os.environ.items() if not name.startswith("REDPAXOS_")}
-        for path in ("etc/redis", "etc/systemd/system"):
+        for path in ("etc/cron.d", "etc/redis", "etc/systemd/system", "var/lib/prometheus/node-exporter"):
             (root / path).mkdir(parents=True)
 
     def __enter__(self) -> "Host":

@@ -1,7 +1,9 @@
-"""The production setup of docs/deployment.md and the disaster recovery of docs/backup.md, on Redis with TLS."""
+"""The production setup, its rotations, its backup alert and its recoveries as the manual prints them, with TLS."""
 
 import re
 import shutil
+import time
+import urllib.request
 from contextlib import ExitStack
 from ipaddress import ip_address
 
@@ -10,6 +12,7 @@ import redis
 from cryptography.x509 import IPAddress
 
 import redpaxos
+from redpaxos.admin.report import read_reports
 from tests.integration.cluster import eventually
 from tests.readme.hosts import Host
 from tests.readme.pages import ROOT, blocks
@@ -42,22 +45,90 @@ def set_cluster_id(script, nodes):
 
 
 def connect_application(application, node, monkeypatch):
-    """Give the application a node's files, with its own login."""
+    """Connect with the variables of the application's host, and with a node's current cluster name and ID."""
     config = (node.root / "etc/redpaxos/config.toml").read_text().replace(str(node.root), str(application.root))
-    application.run("mkdir -p /etc/redpaxos; cp ca.pem secret /etc/redpaxos; cp app.login /etc/redpaxos/login")
     (application.root / "etc/redpaxos/config.toml").write_text(config)
-    monkeypatch.setenv("REDPAXOS_CONFIG", str(application.root / "etc/redpaxos/config.toml"))
+    for line in application.run("env | grep ^REDPAXOS_").splitlines():
+        monkeypatch.setenv(*line.split("=", 1))
     return redpaxos.connect(timeout=60)
+
+
+def check_permissions(application, node, output):
+    """The application's user joins the group, which can read its files, and not a node's password."""
+    assert "usermod --append --groups redpaxos shop" in output
+    directory = application.root / "etc/redpaxos"
+    assert directory.stat().st_mode & 0o777 == 0o755
+    assert {file.stat().st_mode & 0o777 for file in directory.iterdir()} == {0o640}
+    assert (node.root / "etc/redpaxos/login").stat().st_mode & 0o777 == 0o600
+
+
+def fetch(port, path):
+    with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=60) as response:
+        return response.read().decode()
+
+
+def restart_in_turn(script, servers, client):
+    """Restart one Redis server at a time. Every node must reconnect to it, and the cluster must take writes."""
+
+    def is_connected():
+        reports = read_reports(client.status())
+        return [server.state != "unreachable" for report in reports for server in report.servers] == [True] * 6
+
+    for server in servers:
+        server.run(script)
+        client.kv.put("colour", "blue")
+        eventually(is_connected, 60)
+
+
+def check_backup_age(node):
+    """Run the installed cron job."""
+    variable, job = (node.root / "etc/cron.d/redpaxos-backup-age").read_text().replace(str(node.root), "").splitlines()
+    node.run(f"{variable}; {job.partition(' root ')[2]}")
+    name, seconds = node.run("cat /var/lib/prometheus/node-exporter/*.prom").split()
+    assert name == "redpaxos_backup_timestamp_seconds"
+    assert abs(time.time() - int(seconds)) < 3600
+
+
+def rotate_password_and_certificate(operator, servers, nodes, application, client, *, files, port):
+    trust_both, install_certificate, trust_new, add, load, install, revoke = steps("docs/security.md")
+
+    def log_in(login):
+        username, password = login.split()
+        options = {"ssl": True, "ssl_ca_certs": application.root / "etc/redpaxos/ca.pem", "retry": None}
+        with redis.Redis("127.0.0.1", port, username=username, password=password, **options) as server:
+            server.publish("redpaxos:heartbeat:test", "")
+
+    old_login = (files / "n1.login").read_text()
+    operator.run(add)
+    restart_in_turn(load, servers, client)
+    log_in(old_login)
+    nodes[0].run(install)
+    operator.run(revoke)
+    restart_in_turn(load, servers, client)
+    with pytest.raises(redis.AuthenticationError):
+        log_in(old_login)
+
+    operator.run(
+        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=new -addext subjectAltName=IP:127.0.0.1"
+        " -keyout redis.key -out redis.pem; cp redis.pem new-ca.pem"
+    )
+    for host in (*nodes, application):
+        host.run(trust_both)
+    restart_in_turn(install_certificate, servers, client)
+    for host in (*nodes, application):
+        host.run(trust_new)
+    log_in((files / "n1.login").read_text())
 
 
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
+@pytest.mark.timeout(1200)
 @pytest.mark.needs("Linux", "openssl", "redis-server with TLS")
 def test_the_production_setup_and_its_recovery_work_as_printed(tmp_path, monkeypatch):
     """Bootstraps two clusters, and waits 10 s for a quorum that is lost."""
-    create_files, configure_redis, bootstrap, set_id = steps("docs/deployment.md")
-    rescue, create_acl, install_acl, restart_empty, restore = steps("docs/backup.md")
+    create_files, configure_redis, bootstrap, add_application, set_id, replace_disk = steps("docs/deployment.md")
+    report_age, rescue, create_acl, install_acl, restart_empty, restore = steps("docs/backup.md")
     files = shutil.copytree(ROOT / "docs/deploy", tmp_path / "files")
     write_certificate(files / "redis", IPAddress(ip_address("127.0.0.1")))
     shutil.copy(files / "redis.pem", files / "ca.pem")
@@ -79,21 +150,36 @@ def test_the_production_setup_and_its_recovery_work_as_printed(tmp_path, monkeyp
         for server in servers:
             server.run(configure_redis)
         config = (files / "config.toml").read_text()
+        http_ports = []
         for node in nodes:
-            (files / "config.toml").write_text(config.replace(str(operator.root), str(node.root)))
+            http_ports.append(free_port())
+            local_config = config.replace("0.0.0.0:9400", f"127.0.0.1:{http_ports[-1]}")
+            assert local_config != config
+            (files / "config.toml").write_text(local_config.replace(str(operator.root), str(node.root)))
             node.run(bootstrap)
+        check_permissions(application, nodes[0], application.run(add_application))
         with connect_application(application, nodes[0], monkeypatch) as client:
             client.kv.put("colour", "blue")
             await_agreement(client)
         first_id = set_cluster_id(set_id, nodes)
+        for port in http_ports:
+            fetch(port, "/live")
+            assert "redpaxos_has_leader" in fetch(port, "/metrics")
 
         anonymous = redis.Redis("127.0.0.1", ports["redis-a"], ssl=True, ssl_ca_certs=files / "ca.pem", retry=None)
         with anonymous, pytest.raises(redis.AuthenticationError):
             anonymous.ping()
         nodes[0].run("systemctl start redpaxos-backup")
         assert "verified: keys 1," in nodes[0].run("redpaxos restore --verify-only /var/lib/redpaxos-backups/*")
+        nodes[0].run(report_age)
+        check_backup_age(nodes[0])
 
         with connect_application(application, nodes[0], monkeypatch) as client:
+            rotate_password_and_certificate(
+                operator, servers, nodes, application, client, files=files, port=ports["redis-a"]
+            )
+            assert "the members are n1,n2,n3" in nodes[2].run(replace_disk)
+            shutil.rmtree(nodes[2].root / "var/lib/redpaxos/n3.lost")
             client.propose("after the daily backup")
             await_agreement(client)
         for node in nodes[1:]:

@@ -3,8 +3,10 @@
 import hashlib
 import json
 import re
+import shutil
 import subprocess
 from collections.abc import Iterator
+from contextlib import ExitStack, suppress
 from pathlib import Path
 
 import pytest
@@ -153,6 +155,9 @@ def test_the_script_prints_the_users_of_the_page_and_keeps_their_passwords(tmp_p
     ("arguments", "error"),
     [
         (["demo"], "usage"),
+        (["--prefix", "a-", "demo"], "usage"),
+        (["--prefix", "a b", "demo", "n1"], "'a b' is not a name"),
+        (["demo", "n3"], "n3.retiring must have two lines"),
         (["demo", "n1,n2"], "'n1,n2' is not a name"),
         (["*", "n1"], "'*' is not a name"),
         (["demo", "n1", "n1"], "taken: n1"),
@@ -162,9 +167,62 @@ def test_the_script_prints_the_users_of_the_page_and_keeps_their_passwords(tmp_p
 )
 def test_the_script_prints_no_users_for_bad_input(tmp_path: Path, arguments: list[str], error: str) -> None:
     (tmp_path / "n2.login").write_text("only a password\n")
+    (tmp_path / "n3.retiring").write_text("n1\nthe password of another user\n")
     result = acl_script(tmp_path, *arguments)
     assert (result.returncode, result.stdout) == (2, "")
     assert error in result.stderr
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.needs("openssl")
+@pytest.mark.parametrize("option", ["", "--own-channels"])
+def test_two_clusters_share_a_server_and_cannot_publish_for_each_other(tmp_path: Path, option: str) -> None:
+    (block,) = (block for block in blocks("docs/security.md") if "--prefix" in block.text)
+    shutil.copy(ROOT / "docs/deploy/acl.sh", tmp_path)
+    subprocess.run(["sh", "-ec", block.text.replace("acl.sh", f"acl.sh {option}")], cwd=tmp_path, check=True)
+    # The fixture uses the default user until the server is up.
+    acl_file = tmp_path / "loaded.acl"
+    acl_file.touch()
+    with RedisServer("--aclfile", str(acl_file)) as server, ExitStack() as stack:
+        shutil.copy(tmp_path / "users.acl", acl_file)
+        with redis.Redis.from_url(server.url, retry=None) as anonymous, suppress(redis.ConnectionError):
+            anonymous.acl_load()
+
+        def url(user: str) -> str:
+            return server.url.replace("://", f"://{':'.join((tmp_path / f'{user}.login').read_text().split())}@")
+
+        for cluster, prefix, other in (("main", "", "billing"), ("billing", "billing-", "main")):
+            config = NodeConfig("n1", cluster, ("n1",))
+            node = Node(config, open_transport(url(f"{prefix}n1")), disk_stores(tmp_path / cluster, config))
+            node.start()
+            stack.callback(node.stop)
+            with redpaxos.connect(url(f"{prefix}app"), cluster=cluster, timeout=60) as client:
+                assert client.propose(cluster).revision == 1
+            for user in ("n1", "app", "door"):
+                connection = stack.enter_context(redis.Redis.from_url(url(prefix + user)))
+                internal = f"redpaxos:{{{other}.0}}:learners:from:"
+                denied = [("PUBLISH", name, "") for name in (f"{internal}n1", f"redpaxos:{other}:propose")]
+                if option:
+                    denied += [("SUBSCRIBE", name) for name in (internal, f"redpaxos:{other}:chosen", "news")]
+                    denied += [("PSUBSCRIBE", "*")]
+                for command in denied:
+                    with pytest.raises(NoPermissionError):
+                        connection.execute_command(*command)
+
+
+@pytest.mark.needs("openssl")
+def test_the_script_keeps_a_retiring_password_until_its_file_is_deleted(tmp_path: Path) -> None:
+    def hashes() -> list[str]:
+        (line,) = (line for line in acl_script(tmp_path, "demo", "n1").stdout.splitlines() if "user n1 " in line)
+        return re.findall(r"#\w+", line)
+
+    (old,) = hashes()
+    (tmp_path / "n1.login").rename(tmp_path / "n1.retiring")
+    new, kept = hashes()
+    assert new != kept == old
+    (tmp_path / "n1.retiring").unlink()
+    assert hashes() == [new]
 
 
 def acl_script(directory: Path, *arguments: str) -> "subprocess.CompletedProcess[str]":
