@@ -62,6 +62,7 @@ from redpaxos.paxos.machines.kv.traits import Feature, traits_of
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, InterruptibleFuture, Reply, checked_seconds
 from redpaxos.rpc.handles import QueryClient, SessionHandle
+from redpaxos.rpc.hidden_keys import is_visible, visible_page
 from redpaxos.rpc.kv_messages import (
     checked_key,
     checked_value,
@@ -410,6 +411,7 @@ class KeyValueStore(AdvisesOnNames, Described):
           last key as `after` to continue.
         - With `descending` the last key comes first. For the next page, pass the last key as `end`.
         - The page's `revision` is the store's revision, so watch(prefix, revision + 1) yields what has changed since.
+        - The records of producers are left out, here and in watch(), unless `prefix` begins with "redpaxos/producer/".
         """
         check_type("limit", limit, int)
         check_type("descending", descending, bool)
@@ -422,7 +424,7 @@ class KeyValueStore(AdvisesOnNames, Described):
             limit,
             descending,
         )
-        return expect(self._ask(question, consistency, node, timeout), Found)
+        return visible_page(question, lambda each: expect(self._ask(each, consistency, node, timeout), Found))
 
     @never_ends_silently
     def items(
@@ -500,12 +502,13 @@ class KeyValueStore(AdvisesOnNames, Described):
             if page.lost:
                 problem = f"changes of revision {position.first_revision} are no longer kept"
                 raise HistoryLostError(f"{problem}: read the keys, then watch from that revision")
-            yield from page.changes
+            changes = [change for change in page.changes if is_visible(change.key, prefix)]
+            yield from changes
             if is_time_over and not page.changes:
                 return
             # A page may end within a revision. `next_skip` is how many changes of that revision have come already.
             position = Changes(prefix, page.next_revision, page.next_skip)
-            if page.changes and timeout is not None:
+            if changes and timeout is not None:
                 deadline = time.monotonic() + timeout
 
     # ---- sending commands and queries --------------------------------------------------------------------------------

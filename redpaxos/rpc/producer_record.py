@@ -49,6 +49,7 @@ from redpaxos.paxos.values import Append, Entry
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.hidden_keys import RECORD_PREFIX
 from redpaxos.rpc.kv_messages import decode_answer
 from redpaxos.rpc.loop import Timer, cancel_timer
 from redpaxos.rpc.sessions import PendingOperation
@@ -120,7 +121,7 @@ class ProducerRecord:
     """One producer's copy of the record of its id. It renews the stored record from open() until stop()."""
 
     def __init__(self, engine: Engine, producer_id: str, stream: str, timeout: float, *, is_generated: bool) -> None:
-        self.key = f"redpaxos/producer/{producer_id}"
+        self.key = RECORD_PREFIX + producer_id
         self.stream = stream  # The stream of the values that the record describes.
         self._engine = engine
         self._loop = engine.loop

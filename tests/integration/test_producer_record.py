@@ -120,7 +120,21 @@ def test_the_record_lasts_for_the_window_and_every_use_renews_it(client: Client)
 
 def test_a_short_lived_producer_without_an_id_leaves_no_key(client: Client) -> None:
     send_all(client, range(3))
-    assert not list(client.kv.items(""))
+    assert not list(client.kv.items("redpaxos/producer/"))
+
+
+@pytest.mark.parametrize("limit", [1, 2, 1000])
+def test_a_program_that_lists_or_watches_all_keys_sees_only_its_own(client: Client, limit: int) -> None:
+    client.kv.put("a", "1")
+    for name in ("p", "q", "r"):
+        send_all(client, [1], id=name)
+    assert [item.key for item in client.kv.ls(limit=limit, descending=True).items] == ["a"]
+    assert client.kv.ls(after="a", limit=limit).items == ()
+    client.kv.put("z", "2")
+    assert [item.key for item in client.kv.ls(after="a", limit=limit).items] == ["z"]
+    assert [item.key for item in client.kv.items()] == ["a", "z"]
+    assert [change.key for change in client.kv.watch("", 1, timeout=0.1)] == ["a", "z"]
+    assert len(list(client.kv.items("redpaxos/producer/"))) == 3
 
 
 def test_a_full_cluster_keeps_records(client: Client) -> None:
@@ -147,7 +161,7 @@ def test_a_record_that_was_copied_from_another_cluster_is_replaced(
     with LocalCluster("memory") as nodes:
         other = nodes.connect()
         send_all(other, range(3), id="p")
-        for item in other.kv.items(""):
+        for item in other.kv.items("redpaxos/producer/"):
             client.kv.put(item.key, item.value)
     assert position(client) == imported_count
     assert client.kv.get(KEY) is None or client.kv.get(KEY).value != item.value
@@ -250,7 +264,7 @@ def test_an_open_producer_keeps_its_record_and_an_unused_record_expires() -> Non
             await_expiry(client, f"{producer.id}#1")
         send_all(client, range(2), id=producer.id)
         assert client.end_revision() == 3
-        eventually(lambda: not list(client.kv.items("")))
+        eventually(lambda: not list(client.kv.items("redpaxos/producer/")))
 
 
 @pytest.mark.slow
