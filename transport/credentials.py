@@ -199,7 +199,7 @@ class WithLogin:
 
         `user` is the user name in its URL, which is used if the source returns only a password.
         """
-        name = f"the login file {self.file}" if self.file else f"the login command {self.command[0]}"
+        name = f"the credentials file {self.file}" if self.file else f"the credentials command {self.command[0]}"
         read = partial(_read_file, self.file) if self.file else partial(_run_command, self.command, server)
         # Only the first Login for a server is kept, so that all its connections share the credentials.
         return self._logins.setdefault(server, Login(name, partial(_words, name, read, user), is_cheap=bool(self.file)))

@@ -81,7 +81,7 @@ def objection(group: str, command: Command, context: NodeContext, store_reader: 
         return f"membership version {number} does not follow the one that {context.node} has, {members.shown}"
     release = context.releases.cluster
     if wanted.needed_release > release:
-        return f"this change needs 0.{wanted.needed_release}, and {context.node} runs as 0.{release}"
+        return f"this change needs 0.{wanted.needed_release}, and the cluster version on {context.node} is 0.{release}"
     return ""
 
 

@@ -313,7 +313,7 @@ def _refuse_new_fields(text: _RequestText, release: int) -> None:
         return
     raise _TooEarlyError(
         "not a proposal",
-        f"{need}, and the cluster runs as release {release}: retry once it has started or finished its upgrade",
+        f"{need}, and the cluster version is {release}: retry once it has started or finished its upgrade",
     )
 
 

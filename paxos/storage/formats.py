@@ -69,7 +69,9 @@ def snapshot_format(release: int) -> bytes:
 def require_known(release: int) -> None:
     """Raise ConfigurationError if the cluster upgrades to a release that is newer than this code."""
     if release > RELEASE:
-        raise ConfigurationError(f"the cluster runs as 0.{release}, and this node has version 0.{RELEASE}: upgrade it")
+        raise ConfigurationError(
+            f"the cluster version is 0.{release}, and this node has version 0.{RELEASE}: upgrade it"
+        )
 
 
 def recorded_release(names: Iterable[str]) -> int:

@@ -233,7 +233,7 @@ class Health:
         """Describe the cluster version. If a node runs a later release, add why the upgrade is not finalized yet."""
         if not self.has_begun:
             return "the cluster has not been bootstrapped, according to the nodes that respond"
-        line = f"the cluster runs as 0.{self.release}"
+        line = f"the cluster version is 0.{self.release}"
         if old := _names(report.node for report in self.reports if report.release < self.release):
             return f"{line}, and older nodes cannot participate: upgrade {old}"
         later = min((report.release for report in self.reports if report.release > self.release), default=0)
@@ -283,7 +283,7 @@ class Health:
         if own.silent_actors:
             return f"its {own.silent_actors[0]} is still starting"
         if own.release < self.release:
-            return f"it runs 0.{own.release}, and the cluster runs as 0.{self.release}: upgrade it"
+            return f"it runs 0.{own.release}, and the cluster version is 0.{self.release}: upgrade it"
         refusing_members = [report for report in refusing if report.node in self.members]
         if len(refusing_members) >= self._needed_count:  # A quorum could work without this node.
             names = _names(report.node for report in refusing)

@@ -111,7 +111,7 @@ class Cluster(NamedTuple):
     def _with_advice(self, problem: str) -> str:
         """Return why Redis is unreachable, and add advice if the message has none."""
         # Advice follows a semicolon, and an authentication error needs none.
-        if "; " in problem or ": the login " in problem:
+        if "; " in problem or ": the credentials " in problem:
             return problem
         advice = "check that Redis is running at that address (--redis)"
         if not problem.endswith("not connected yet"):

@@ -153,7 +153,7 @@ class LeaderFinder:
             return
         # The cluster has a leader, so it finalizes the upgrade soon, unless a node is outdated or down.
         if not await ask(min(deadline, self._loop.now + _UPGRADE_SECONDS), is_finalized):
-            problem = f"{what} requires redpaxos 0.{release}, but the cluster runs as 0.{connection.release}"
+            problem = f"{what} requires redpaxos 0.{release}, but the cluster version is 0.{connection.release}"
             advice = (
                 "upgrade all nodes and keep them running to finalize the upgrade; redpaxos status shows which are "
                 "pending"

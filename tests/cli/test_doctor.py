@@ -112,7 +112,8 @@ def test_credentials_that_are_missing_wrong_or_from_a_command_are_reported(serve
         "what --credentials-file or --credentials-command returns"
     )
     assert (
-        doctor(server.url, "--credentials-command", "echo hush")["login"] == "ok: accepted, from the login command echo"
+        doctor(server.url, "--credentials-command", "echo hush")["login"]
+        == "ok: accepted, from the credentials command echo"
     )
 
 

@@ -82,9 +82,9 @@ def test_the_command_runs_without_a_shell():
         (("--credentials-command", "echo 'hush"), 2, "balanced quotes"),
         (("--credentials-command", " "), 2, "a program and its arguments"),
         (("--credentials-command", "echo hush", "--credentials-file", "f"), 2, "either"),
-        (("--credentials-command", "false hush"), 4, "the login command false: it exited with code 1"),
-        (("--credentials-command", "echo hush too"), 4, "check what the login command echo returns"),
-        (("--credentials-file", "/no/such/file"), 4, "the login file /no/such/file: No such file"),
+        (("--credentials-command", "false hush"), 4, "the credentials command false: it exited with code 1"),
+        (("--credentials-command", "echo hush too"), 4, "check what the credentials command echo returns"),
+        (("--credentials-file", "/no/such/file"), 4, "the credentials file /no/such/file: No such file"),
     ],
 )
 def test_failed_authentication_prints_one_line_without_the_secret(options, code, words, locked, redpaxos):

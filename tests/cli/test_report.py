@@ -69,7 +69,7 @@ def test_no_part_of_a_credentials_command_is_shown(redpaxos, redis_server, comma
     options = ("--cluster", "demo", "--redis", redis_server.unix_url, "--credentials-command", command)
     result = redpaxos("report", *options, "-o", "json")
     report = report_of(result)
-    assert "the login command" in report["status"]["line"]
+    assert "the credentials command" in report["status"]["line"]
     assert [word for word in command.split() if word in result.output] == []
 
 
@@ -86,7 +86,7 @@ def test_free_text_of_a_node_is_redacted_even_under_a_key_of_a_later_release():
         "slots": 7,
         "classes": {"bank": "raised KeyError('hush')"},
         "refused_members": {"n2": "undecodable: hush"},
-        "servers": [{"address": "a:1", "problem": "the login command hush has failed"}],
+        "servers": [{"address": "a:1", "problem": "the credentials command hush has failed"}],
         "loss": "hush",
         "later": [{"text": "hush"}],
     }

@@ -204,5 +204,5 @@ def test_a_cluster_that_is_not_finalized_at_release_5_is_reported(redis_server, 
             cluster.start(node, roles="acceptor,learner")
         client.kv.put("up", "", timeout=60)
         with ThreadGateway(cluster.client) as gateway:
-            refusal = b"-ERR the gateway requires redpaxos 0.5, but the cluster runs as 0.4: upgrade all nodes"
+            refusal = b"-ERR the gateway requires redpaxos 0.5, but the cluster version is 0.4: upgrade all nodes"
             eventually(lambda: gateway.raw()("SET", "a", 1).startswith(refusal))

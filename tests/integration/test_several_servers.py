@@ -98,7 +98,7 @@ def test_status_shows_the_servers_however_they_are_named(cluster, server, tmp_pa
     for words in (["--redis", urls[1], "--redis", urls[0]], ["--config", f"{tmp_path}/c.toml"]):
         assert [line for line in CliRunner().invoke(cli, command + words).stdout.splitlines() if " redis " in line] == [
             f"n1 redis {tmp_path}/gone: unreachable: cannot connect: No such file or directory",
-            f"n1 redis 127.0.0.1:{server.port}: carries",
+            f"n1 redis 127.0.0.1:{server.port}: active",
         ]
     shown = CliRunner().invoke(cli, [*command, "-o", "json"], env={"REDPAXOS_REDIS": cluster.url}).stdout
     assert [each["state"] for each in json.loads(shown)["nodes"][0]["servers"]] == ["unreachable", "carries"]

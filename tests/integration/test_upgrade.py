@@ -95,7 +95,7 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
             restart("n1", former)
             restart("n3")
             plan = f"will finalize the upgrade to 0.{RELEASE} when n1 is upgraded"
-            waiting = f"the cluster runs as 0.{former.number}, and {plan}"
+            waiting = f"the cluster version is 0.{former.number}, and {plan}"
             eventually(lambda: Health(client.status(timeout=20)).release_line() == waiting)
             if former.number == 1:
                 eventually(lambda: "requires redpaxos 0.2" in run(cluster, "log trim --before 2 --timeout 0.5")[1])
@@ -179,7 +179,7 @@ def test_the_former_release_opens_no_store_after_finalization_and_fails_its_heal
     client.decide("needs all", 1, timeout=20)
     with pytest.raises(redpaxos.NotDoneError):
         client.forget("needs all", prefix=True, timeout=0.5)
-    complaint = f"it runs 0.{former.number}, and the cluster runs as 0.{RELEASE}"
+    complaint = f"it runs 0.{former.number}, and the cluster version is 0.{RELEASE}"
     eventually(lambda: complaint in run(cluster, "status --check --node late")[1])
     cluster.kill("late")
     cluster.start("n3")

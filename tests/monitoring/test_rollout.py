@@ -126,7 +126,7 @@ def test_a_member_whose_disk_stalls_is_named_although_its_proposer_answers(clust
 def test_a_cluster_with_an_unfinished_restore_is_unhealthy(cluster):
     with cluster.client() as client:
         client.kv.delete("nothing", timeout=20)
-        eventually(lambda: f"runs as 0.{RELEASE}" in run(cluster, "status")[1])
+        eventually(lambda: f"version is 0.{RELEASE}" in run(cluster, "status")[1])
         client.kv.submit(Restore("backup", 0, revision=10**9), timeout=20).result()
         for command in ("status", "health"):
             code, said = run(cluster, command)

@@ -131,7 +131,7 @@ def test_an_upgraded_cluster_without_a_leader_does_not_promise_imminent_finaliza
     health = Health(answer(node, **NEW | past, admitted=True) for node in ("n1", "n2", "n3"))
     assert (
         health.release_line()
-        == "the cluster runs as 0.1, and will finalize the upgrade to 0.5 when it has a leader and a quorum"
+        == "the cluster version is 0.1, and will finalize the upgrade to 0.5 when it has a leader and a quorum"
     )
 
 

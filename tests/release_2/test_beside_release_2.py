@@ -21,7 +21,7 @@ def test_members_change_before_and_after_finalization_and_an_old_disk_with_old_c
             lose_disk(cluster, "n2")
             cluster.start("n5", options=("--replaces", "n2"), release=releases[2])
             await_voters(cluster, 2)
-            assert "removing a member requires redpaxos 0.3, but the cluster runs as 0.2" in refusal(
+            assert "removing a member requires redpaxos 0.3, but the cluster version is 0.2" in refusal(
                 cluster, "member remove n5 --force"
             )
 

@@ -37,7 +37,7 @@ def test_a_cluster_bootstrapped_with_a_member_of_release_4_is_finalized_after_it
         eventually(lambda: cluster_releases(client) == [4] * 6, 60)
         assert cluster.terminate("n3") == 0
         cluster.start("n3")
-        waiting = f"the cluster runs as 0.4, and will finalize the upgrade to 0.{RELEASE} after its first write"
+        waiting = f"the cluster version is 0.4, and will finalize the upgrade to 0.{RELEASE} after its first write"
         eventually(lambda: Health(client.status()).release_line() == waiting)
         assert client.propose("first", timeout=20).slot == 0
         eventually(lambda: cluster_releases(client) == [RELEASE] * 6)
@@ -68,7 +68,7 @@ def test_release_4_neither_reads_nor_keeps_a_time_and_still_extends_a_lock(redis
         client.kv.put("offer", "1", ttl=600, timeout=60)
         for use in (lambda: client.kv.ttl("offer"), lambda: client.kv.put("offer", "2", keep_ttl=True)):
             with pytest.raises(
-                RejectedError, match=r"time to live requires redpaxos 0\.5, but the cluster runs as 0\.4"
+                RejectedError, match=r"time to live requires redpaxos 0\.5, but the cluster version is 0\.4"
             ):
                 use()
         with redis.Redis.from_url(redis_server.url) as server, Lock(server, "job", 600, cluster=client) as lock:

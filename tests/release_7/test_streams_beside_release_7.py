@@ -36,7 +36,7 @@ def require_refusals(cluster, client):
         lambda: next(client.log(prefix="a")),
         lambda: next(client.log(since=timedelta(hours=1))),
     ):
-        with pytest.raises(RejectedError, match=r"requires redpaxos 0\.8, but the cluster runs as 0\.7"):
+        with pytest.raises(RejectedError, match=r"requires redpaxos 0\.8, but the cluster version is 0\.7"):
             call()
     with published(cluster, {"id": "published", "value": "ignored", "stream": "ann", "if_version": 9}) as answers:
         assert "revision" not in next(answers)

@@ -300,7 +300,7 @@ def test_a_login_is_a_password_or_a_user_and_a_password(script, words):
 @pytest.mark.parametrize(
     ("script", "said"),
     [
-        ("echo hush; echo hush >&2; exit 7", "the login command sh: it exited with code 7"),
+        ("echo hush; echo hush >&2; exit 7", "the credentials command sh: it exited with code 7"),
         ("true hush", "returned nothing"),
         ("echo hush; echo hush; echo hush", "returned 3 lines"),
         ("echo; echo hush", "returned an empty line"),
@@ -326,7 +326,7 @@ def test_a_command_that_hangs_is_killed_with_all_that_it_started(monkeypatch, tm
 def test_a_refused_login_names_its_source_and_no_password(tokens):
     tokens.expire(1)
     problem = problem_of(tokens.source("file"))
-    assert f"check what the login file {tokens.file} returns" in problem
+    assert f"check what the credentials file {tokens.file} returns" in problem
     assert "hush" not in problem
     assert Credentials((b"me", b"hush")).hide_in("ERR token hush has expired") == "ERR token … has expired"
 
@@ -356,7 +356,9 @@ def test_a_new_login_that_the_server_refuses_is_logged_while_the_old_one_still_w
     start(tokens.source("file"))
     tokens.file.with_suffix(".new").write_text("u1\nhush, misspelt\n")
     tokens.file.with_suffix(".new").replace(tokens.file)
-    wait_until(lambda: f"check what the login file {tokens.file} returns" in caplog.text, "it is logged", LONG_SECONDS)
+    wait_until(
+        lambda: f"check what the credentials file {tokens.file} returns" in caplog.text, "it is logged", LONG_SECONDS
+    )
     assert "hush" not in caplog.text
 
 
@@ -370,7 +372,7 @@ def test_a_server_without_auth_does_not_get_the_password_into_a_message(tmp_path
 
 def test_a_url_with_a_password_keeps_it_and_a_sentinel_gets_no_token():
     own, other = find_addresses(WithLogin("redis://:own@127.0.0.1:1 sentinel://127.0.0.1:2/main", file="login"))
-    assert (own.login, other.sentinels[0].login, other.login.name) == (None, None, "the login file login")
+    assert (own.login, other.sentinels[0].login, other.login.name) == (None, None, "the credentials file login")
     with pytest.raises(TransportUrlError, match="for servers without a password"):
         find_addresses(WithLogin("redis://:own@127.0.0.1:1", file="login"))
 

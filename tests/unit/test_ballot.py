@@ -53,7 +53,7 @@ def test_log_lines_about_leaders_are_plain_sentences() -> None:
         )
     ]
     assert said == [
-        "leads with ballot 3.n1, slots are free from 7 on",
+        "leads with ballot 3.n1, and proposes new values from slot 7",
         "steps down at ballot 3.n1",
         "follows n1",
         "follows no leader",

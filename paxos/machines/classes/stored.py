@@ -299,7 +299,7 @@ class StoredClass:
 
     def _restore_tables(self, version: int, parts: Iterable[bytes]) -> None:
         if self._release < CHANGES_RELEASE:
-            raise ValueError(f"its state needs release {CHANGES_RELEASE}, and the cluster runs as {self._release}")
+            raise ValueError(f"its state needs release {CHANGES_RELEASE}, and the cluster version is {self._release}")
         self._drop_old()
         self._version = version
         for part in parts:

@@ -150,7 +150,9 @@ def test_nothing_is_sent_to_a_cluster_that_is_not_finalized(monkeypatch):
     task = rig.start(rig.engine.append(PAIR, TIMEOUT))
     rig.names("n1", "n1")
     rig.wait(TIMEOUT)
-    with pytest.raises(RejectedError, match=r"if_last_revision requires redpaxos 0\.7, but the cluster runs as 0\.6"):
+    with pytest.raises(
+        RejectedError, match=r"if_last_revision requires redpaxos 0\.7, but the cluster version is 0\.6"
+    ):
         task.take()
     assert not any(isinstance(message, SubmitAppend) for _, message in rig.sent())
 

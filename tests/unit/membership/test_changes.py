@@ -55,7 +55,7 @@ def test_a_proposal_for_a_number_that_is_decided_only_finds_the_decision():
 
 
 def test_a_change_that_older_nodes_cannot_handle_waits_for_finalization():
-    assert objection_to(TWO, release=2) == "this change needs 0.3, and a1 runs as 0.2"
+    assert objection_to(TWO, release=2) == "this change needs 0.3, and the cluster version on a1 is 0.2"
     assert objection_to(FOUNDERS.joined("a4", "store", 1, lost="a3"), release=1) == ""
 
 

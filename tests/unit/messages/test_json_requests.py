@@ -26,7 +26,7 @@ PLAIN = Proposal(LOG, Command("", b"1"))
 )
 def test_a_form_that_older_nodes_refuse_is_taken_only_after_the_upgrade(payload, parsed):
     assert parse_request(payload) == parsed
-    with pytest.raises(MalformedError, match=r"^unknown: .* need release 6, and the cluster runs as release 5"):
+    with pytest.raises(MalformedError, match=r"^unknown: .* need release 6, and the cluster version is 5"):
         parse_request(payload, release=5)
 
 

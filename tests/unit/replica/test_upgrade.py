@@ -110,7 +110,7 @@ def test_the_release_is_written_with_its_slot_and_hidden_from_readers_of_slots()
     effects = keep(
         store, assemble_learner(context("a1"), LOG, store).handle("p1", Decided(FIRST, 0, batch(BLUE, Upgrade(2))))
     )
-    assert "the cluster runs as 0.2 from slot 0 on" in map(str, effects.send_local)
+    assert "the cluster version is 0.2 from slot 0 on" in map(str, effects.send_local)
     assert recorded_release(store.peer_stores()) == 2
     assert decode_batch(chosen_slot(effects.persist[0], store).value).actions == (BLUE,)
 
@@ -132,7 +132,7 @@ def test_machines_are_notified_once_and_again_when_they_are_restored():
     restored.restore(executor.snapshot(0))
     assert executor.machines["new"].received == restored.machines["new"].received == (2,)
     assert restored.release == 2
-    with pytest.raises(ConfigurationError, match=r"runs as 0\.9, and this node has version 0\.8"):
+    with pytest.raises(ConfigurationError, match=r"version is 0\.9, and this node has version 0\.8"):
         executor.execute(1, Batch(FIRST, (Upgrade(9),)))
 
 
