@@ -26,6 +26,7 @@ from redpaxos.paxos.messages.wire import (
     Submit,
     Vote,
 )
+from redpaxos.paxos.releases import ID_RELEASE
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.retention import Retention
@@ -131,6 +132,20 @@ def test_an_empty_log_can_begin_later():
     leader.receive(TrimLog(7, 500, True), "c")
     assert assemble_learner(leader.context, LOG, leader.store).role(Replica).next_revision == 500
     assert leader.propose(command("a"))[0].revision == 500
+
+
+def test_a_new_cluster_answers_a_trim_and_begins_later_before_its_first_write():
+    leader = Node(assemble_proposer, "p1")
+    leader.context.releases.turn_to(ID_RELEASE)  # Deciding the cluster's id uses no slot.
+    leader.receive(StartCampaign(ZERO))
+    for acceptor in ("a1", "a2"):
+        leader.receive(Promise(FIRST, 0, END_SLOT, ()), acceptor)
+    assert leader.receive(TrimLog(7, 1, False), "c") == [LogStart(7, 1, 1)]
+    assert leader.replica.next_slot == 0
+    leader.receive(TrimLog(7, 500, True), "c")
+    assert leader.replica.executor.release == ID_RELEASE
+    leader.restart()
+    assert leader.replica.next_revision == 500
 
 
 def test_the_id_of_a_trimmed_entry_is_used_until_it_expires():
