@@ -63,7 +63,6 @@ def test_the_command_reports_the_result_with_its_exit_code(nodes, monkeypatch, f
     monkeypatch.setattr("redpaxos.cli.options.Cluster.connect", lambda _: nodes.connect())
     client = nodes.connect()
     if first_revision > 1:
-        client.kv.put("key", "value")  # Only a log with a slot can be trimmed.
         client.begin_log_at(first_revision)
     client.propose(1, id="a")
 

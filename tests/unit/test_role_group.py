@@ -32,6 +32,7 @@ from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource, VoteSource
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decrees import DecreeHandler, DecreeLister
+from redpaxos.paxos.requests.id_lookups import IdLookupHandler
 from redpaxos.paxos.requests.json_reads import JsonReadHandler
 from redpaxos.paxos.requests.key_expiry import KeyExpiry
 from redpaxos.paxos.requests.log_pages import LogPageHandler
@@ -156,6 +157,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         WatchTrigger,
         QueryHandler,
         Demand,
+        IdLookupHandler,
         SnapshotSource,
         StateCheck,
         SnapshotCheck,
@@ -179,6 +181,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         WatchTrigger,
         QueryHandler,
         Demand,
+        IdLookupHandler,
         SnapshotSource,
         StateCheck,
         SnapshotCheck,
