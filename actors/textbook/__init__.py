@@ -10,6 +10,7 @@ reference     the ActorRef that start() returns
 arguments     what start() passes to the constructor of a subclass
 directories   hands the data directory of a stopping member to its successor
 link          drops all messages of a member that a test has cut off
+cleanup       stops the actors that a test has started
 advice        the remedy for a member's failure
 runtime       what a member needs from the layers above
 

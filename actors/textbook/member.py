@@ -8,7 +8,7 @@ from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
 from functools import partial, wraps
-from typing import Any, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 import pykka
 from pykka.messages import ProxyCall
@@ -30,6 +30,22 @@ _OMITTED: Any = object()
 _undo: ContextVar[ExitStack] = ContextVar("undo")
 # How long start() lets a stopping actor finish its hook before it takes the directory. The hook may wait for start().
 _HOOK_SECONDS = 2.0
+_NAMES_FOR_PYKKA = frozenset(("actor_ref", "on_start", "on_stop", "on_failure"))
+
+
+class _Stopped(threading.Event):
+    """An actor's `actor_stopped`. Pykka sets it while it handles the actor's failure, before it calls on_failure()."""
+
+    def __init__(self, note_failure: Callable[[Exception], None]) -> None:
+        super().__init__()
+        self._note_failure = note_failure
+
+    def set(self) -> None:
+        """Record the failure first, so that whoever waits for the event finds the cause."""
+        error = sys.exception()
+        if isinstance(error, Exception):
+            self._note_failure(error)
+        super().set()
 
 
 def _shows_arguments_of(method: Any) -> Callable[[T], T]:
@@ -58,6 +74,7 @@ class Member(pykka.ThreadingActor):
         self.__interceptor = self._paxos_runtime.interceptor
         self.__inbox = self.__interceptor.inbox
         self.actor_inbox = self.__inbox
+        self.actor_stopped = _Stopped(self.__interceptor.note_failure)
         self.__reference: MemberRef[Any] = new_reference(self)
         # The thread that may call on_receive(): this one during the constructors, and then the actor's own.
         self.__thread = threading.current_thread()
@@ -144,32 +161,41 @@ class Member(pykka.ThreadingActor):
     @property
     def actor_ref(self) -> MemberRef[Self]:
         """Return the registered reference. Its ask(), tell(), proxy() and is_alive() are always Pykka's."""
-        # A subclass for release 0.6 may keep a value of its own under this name, which Pykka must never register.
-        if "actor_ref" in vars(self) and sys._getframe(1).f_globals.get("__package__") != "pykka":  # noqa: SLF001
-            return cast("MemberRef[Self]", vars(self)["actor_ref"])
-        return self.__reference
+        return cast("MemberRef[Self]", vars(self).get("actor_ref", self.__reference))
 
     @actor_ref.setter
     def actor_ref(self, value: Any) -> None:
         vars(self)["actor_ref"] = value
 
-    # These three methods extend Pykka's loop instead of its hooks, which a subclass may override or assign.
+    # Type checkers would take this method to mean that every attribute exists.
+    if not TYPE_CHECKING:
 
-    def _actor_loop(self) -> None:
-        try:
-            super()._actor_loop()
-        finally:
-            self._close_runtime()
+        def __getattribute__(self, name: str) -> Any:
+            """Give Pykka the real reference and guarded hooks, even if a subclass overrides or assigns those names."""
+            if name in _NAMES_FOR_PYKKA and sys._getframe(1).f_globals.get("__package__") == "pykka":  # noqa: SLF001
+                return self.__for_pykka(name)
+            return super().__getattribute__(name)
 
-    def _actor_loop_setup(self) -> None:
+    def __for_pykka(self, name: str) -> Any:
+        if name == "actor_ref":
+            return self.__reference
+        return self.__start_or_close if name == "on_start" else partial(self.__run_and_close, name)
+
+    def __start_or_close(self) -> None:
         self.__thread = threading.current_thread()
         self.__has_thread.set()
-        if self.__is_hook("on_start"):
-            super()._actor_loop_setup()
+        with ExitStack() as undo:
+            undo.callback(self._close_runtime)  # Pykka calls no other hook after on_start() has raised.
+            if self.__is_hook("on_start"):
+                self.on_start()
+            undo.pop_all()
 
-    def _handle_failure(self, exception_type: Any, exception_value: Any, traceback: Any) -> None:
-        self.__interceptor.note_failure(exception_value)
-        super()._handle_failure(exception_type, exception_value, traceback)
+    def __run_and_close(self, hook: str, *args: Any) -> None:
+        try:
+            if self.__is_hook(hook):
+                getattr(self, hook)(*args)
+        finally:
+            self._close_runtime()
 
     def __is_hook(self, name: str) -> bool:
         """Return False if a subclass for release 0.6 has assigned something else to this name, such as None."""

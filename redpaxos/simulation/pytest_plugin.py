@@ -12,7 +12,6 @@ docs/state-machines.md shows it.
 from __future__ import annotations
 
 from collections.abc import Iterator
-from contextlib import ExitStack
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -24,8 +23,6 @@ if TYPE_CHECKING:
     from redpaxos.simulation.runs.trials import Simulate
     from redpaxos.testing import LocalCluster
     from redpaxos.textbook import Network
-
-_STOP_SECONDS = 60.0  # Only an actor that hangs takes this long.
 
 
 @pytest.fixture
@@ -70,8 +67,7 @@ def redpaxos_network(redpaxos_transport: Any, redpaxos_settings: Any) -> Iterato
             proposer = Proposer.start(redpaxos_network, 1, [1])
             assert proposer.propose("blue").mine
     """
-    import pykka
-
+    from redpaxos.actors.textbook.cleanup import stopping_new_actors
     from redpaxos.testing.cluster import new_fakeredis, opener_for
     from redpaxos.textbook import Network, memory_network
 
@@ -79,14 +75,8 @@ def redpaxos_network(redpaxos_transport: Any, redpaxos_settings: Any) -> Iterato
         connect = memory_network().connect
     else:
         connect = opener_for(new_fakeredis()[1] if redpaxos_transport == "fakeredis" else redpaxos_transport)
-    earlier = {actor.actor_urn for actor in pykka.ActorRegistry.get_all()}
-    yield Network(connect, settings=redpaxos_settings)
-    # A supervisor may start further actors while these stop.
-    while started := [actor for actor in pykka.ActorRegistry.get_all() if actor.actor_urn not in earlier]:
-        earlier.update(actor.actor_urn for actor in started)
-        with ExitStack() as stopping:  # The newest stops first, and one that hangs does not spare the others.
-            for actor in started:
-                stopping.callback(actor.stop, timeout=_STOP_SECONDS)
+    with stopping_new_actors():
+        yield Network(connect, settings=redpaxos_settings)
 
 
 @pytest.fixture
