@@ -8,10 +8,12 @@ from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
 from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, RepairMessage, VoteCopy
+from redpaxos.paxos.replica import truncation
 from redpaxos.paxos.scrub import snapshot_check
 from redpaxos.paxos.scrub.copies import send_learned, send_vote
 from redpaxos.paxos.scrub.repair import REPAIR, Repair
 from redpaxos.paxos.scrub.scrubber import SCRUB, Scrubber
+from redpaxos.paxos.storage.damage import Damage
 
 SCRUB_TIMERS = (SCRUB, REPAIR)
 """These run as timers of the log, but are not delivered to its roles."""
@@ -50,10 +52,21 @@ class ScrubDriver:
                 if asked_store == self._store:
                     send = send_vote if message.wants_vote else send_learned
                     self._collect(LOG, send(source, message, self._wiring.storage))
+                if self._is_obsolete_vote(source, message):
+                    self._collect(LOG, truncation.REPORT_AGAIN)
             case LearnedCopy() | VoteCopy():
                 self._collect(LOG, self._repair.take(source, message))
             case _:
                 assert_never(message)
+
+    def _is_obsolete_vote(self, source: str, request: AskCopy) -> bool:
+        """Return whether this node's acceptor asks for a vote that it has missed the permission to delete.
+
+        The other nodes may have deleted all copies, and an idle log gives no occasion to repeat that permission.
+        """
+        is_own = self._store == "log" and source == self._wiring.context.node and request.group == LOG
+        is_for_acceptor = Damage("learned", LOG, request.slot) not in self._repair.damaged
+        return is_own and is_for_acceptor and request.slot < self._wiring.storage.truncated(LOG)
 
     def note(self, event: DamageFound | DamageRepaired) -> None:
         """Log a damaged row and start its repair, or log that a row was repaired."""

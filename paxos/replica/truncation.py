@@ -38,6 +38,8 @@ from redpaxos.paxos.storage.records import Truncated
 TruncationMessage = Begin | Executed | SnapshotSaved | NoReplica | AskChosen | Expired
 
 OBSOLETE = "truncate obsolete slots"
+REPORT = "repeat the snapshot's report"
+REPORT_AGAIN = Effects(timers=(StartTimer(REPORT, 0.0),))
 # The retry delay doubles, because too few nodes may be up for a long time.
 _FIRST_PAUSE_SECONDS = 0.1
 _LONGEST_PAUSE_SECONDS = 10.0
@@ -95,6 +97,8 @@ class Truncation(Observing):
             # The requester must know that it is not a complete copy until it has these slots (completeness.py).
             return sending(source, self._report()) if message.first_slot < self._truncated_slot else NOTHING
         if isinstance(message, Expired):
+            if message.timer == REPORT:
+                return self._repeat_report()
             return self._truncate_obsolete() if message.timer == OBSOLETE else NOTHING
         effects = NOTHING
         # The timer must run as long as obsolete slots remain.

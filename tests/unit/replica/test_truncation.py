@@ -12,7 +12,7 @@ from redpaxos.paxos.messages.local import Executed, Expired
 from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.messages.wire import AskChosen
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.replica.truncation import OBSOLETE, Truncation
+from redpaxos.paxos.replica.truncation import OBSOLETE, REPORT, Truncation
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import LogPosition
@@ -311,3 +311,10 @@ def test_a_replica_that_asks_for_truncated_slots_is_told_how_far_they_are_trunca
     node = Node(begins_at=5)
     assert node.truncation.handle("l1", AskChosen(4)).send == (Send("l1", SnapshotSaved(5, 0, 5)),)
     assert node.truncation.handle("l1", AskChosen(5)) is NOTHING
+
+
+def test_the_report_is_repeated_for_an_acceptor_that_has_missed_it() -> None:
+    node = Node()
+    node.report("a2", 9)
+    assert node.execute(3)[-1] == truncates(2, 2)
+    assert node.truncation.handle("a1", Expired(REPORT)) == reports(2, 2)
