@@ -1,7 +1,8 @@
 """Record the operations of a cluster's clients, and check that the log and each decree, key and lock are linearizable.
 
 A `Chronicle` creates clients that record every operation and its outcome, whichever test uses them. Operations that
-promise no order are omitted: stale reads, watches, and custom state machines.
+promise no order are omitted: stale reads, watches, and custom state machines. So are streams and filtered reads, which
+the log's model lacks; the simulator and tests/nemesis check those.
 """
 
 import json
@@ -298,7 +299,7 @@ class _RecordedClient(Client):
                 yield entry
         finally:
             # Without a quorum read, a node may be behind, so the end of its log proves nothing.
-            if seen:
+            if seen and not options.get("prefix") and not options.get("since"):
                 self._saw(LOG, ("read", from_revision, len(seen)), tuple(seen), invoked)
 
     def _saw(self, key: str, input: Input, output: Output, invoked: int) -> None:

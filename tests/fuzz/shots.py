@@ -27,7 +27,7 @@ from redpaxos.paxos.messages.codec import (
 )
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.published.channels import PROPOSE
-from redpaxos.paxos.values import Append
+from redpaxos.paxos.values import Append, Part
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT
 from tests.fuzz.values import message
 
@@ -329,10 +329,12 @@ class CaseGenerator:
 
 
 def _is_optional_number(parent: list[Any], index: int) -> bool:
-    """Return whether this is the condition of an append, the only number in a frame that may be None."""
+    """Return whether this is a condition or the time of an append, the only numbers in a frame that may be None."""
+    if len(parent) == len(Part.__struct_fields__) and [*map(type, parent)] == [str, int, int, int]:
+        return Part.__struct_fields__[index] == "if_version"
     fields = ("tag", *Append.__struct_fields__)
     is_append = len(parent) == len(fields) and parent[0] == Append.__struct_config__.tag
-    return is_append and fields[index] == "if_last_revision"
+    return is_append and fields[index] in ("if_last_revision", "time")
 
 
 def _leaves(whole: list[Any]) -> list[tuple[list[Any], int]]:

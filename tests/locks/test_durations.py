@@ -77,13 +77,14 @@ async def parts_of(client, name, work):
     item = await result_of(queue.get())
     locks = [lock, lock.lost, sides, sides.read, sides.write, client.semaphore(name, 2), client.lead(name + "s", work)]
     recipes = [queue, item, client.counter(name), client.ids(name), client.barrier(name, 2), client.party(name)]
-    return [client, client.kv, client.machine("none"), client.producer(), *locks, *recipes]
+    return [client, client.kv, client.machine("none"), client.producer(), client.stream(name), *locks, *recipes]
 
 
 async def call_all_methods(subject, values):
     """Call each method that has durations with timedeltas. Only the cluster's state may make a call fail."""
     for name, method in methods_of(subject.__class__):
         durations = durations_in(method.__annotations__)
+        durations.pop("settings", None)  # It is a dictionary that may hold durations.
         if name == "__init__" or not durations:
             continue
         if "wait" in durations:
@@ -111,7 +112,7 @@ class Empty:
 def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path):
     values = {"name": "n", "key": "k", "value": "v", "prefix": "p", "node": "n1", "conditions": [], "then": []}
     values |= dict.fromkeys(("token", "revision", "before", "permits", "parties"), 1)
-    values |= {"command": b"c", "question": b"q", "kind": Empty, "values": ["v"]}
+    values |= {"command": b"c", "question": b"q", "kind": Empty, "values": ["v"], "id": "i"}
     called = {DropIn, AsyncDropIn, Redis}  # They have a test of their own.
 
     async def call(subjects, **more):
@@ -137,7 +138,7 @@ def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path):
         network = textbook.memory_network()
         roles = (textbook.Acceptor, textbook.Proposer, textbook.Learner)
         members = [stack.enter_context(role.start(network, 1, [1])) for role in roles]
-        await call([stack.enter_context(network.record()), *members], kind="chosen")
+        await call([stack.enter_context(network.record()), network, *members], kind="chosen")
 
     with ExitStack() as stack:
         asyncio.run(main(stack))

@@ -170,13 +170,13 @@ class AppendChecker:
         if text.last_versions != last_versions:
             return f"its last versions are {last_versions}, not {text.last_versions}"
         is_same = executed.values == append.values and streams_of(executed) == streams_of(append)
-        if text.differs != (text.repeated and not is_same):
-            return f'"differs" is {text.differs}, and the entry comes from {render(executed)}'
-        if text.repeated:
-            return "" if append.id else "a request without an id repeats nothing"
         # With the same id, values and streams it is the same proposal, which may have had other conditions.
         is_own = is_same if append.id else executed == append
-        return "" if is_own else f"it is not marked as repeated, but comes from {render(executed)}"
+        if not text.repeated and not is_own:
+            return f"it is not marked as repeated, but comes from {render(executed)}"
+        if text.differs != (text.repeated and not is_same):
+            return f'"differs" is {text.differs}, and the entry comes from {render(executed)}'
+        return "a request without an id repeats nothing" if text.repeated and not append.id else ""
 
     def check_rejected(self, who: str, reply: str, text: RejectedText) -> None:
         """Check a rejection on the channel with this reply name, or on `rejected` if the name is empty."""

@@ -76,6 +76,7 @@ def test_slots_in_snapshots_on_this_node_and_another_are_truncated() -> None:
     assert node.execute(2) == [NOTHING, reports(1, 0)], "no other node has a snapshot"
     node.report("a2", 9)
     assert node.execute(2) == [truncates(2, 2), truncates(3, 3)]
+    node.report("a3", 9)
     assert node.execute(2, saves=False) == [NOTHING, NOTHING], (
         "this node has no newer snapshot, and reports nothing twice"
     )
