@@ -103,8 +103,11 @@ class LeaderFastPath:
         slot = self._proposer.next_slot
         # A batch carries the log's clock, the total time for which nodes have led. Replicas use it to expire sessions
         # and keys.
-        actions = call.actions if isinstance(call, Call) else call.commands
-        value = encode_batch(ballot, actions, self._proposer.advance_clock(), time_for_next_batch(self._context))
+        if isinstance(call, Call):
+            value = encode_batch(ballot, call.actions, self._proposer.advance_clock())
+        else:
+            time = time_for_next_batch(self._context)
+            value = encode_batch(ballot, call.commands, self._proposer.advance_clock(), time)
         self._call = call
         # Nothing else is in flight, so the last field tells the acceptors that every slot below this one is chosen.
         self._accept = Accept(ballot, slot, value, slot)

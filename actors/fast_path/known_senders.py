@@ -65,5 +65,5 @@ class KnownSenders(dict[str, _KnownSender]):
             self.passed_counts[envelope.source] += 1
         else:
             return False
-        sender.seen.highest += 1
+        sender.seen.highest = envelope.sequence
         return True

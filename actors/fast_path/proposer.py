@@ -90,7 +90,9 @@ class ProposerFastPath(FastPath):
 
     def _propose(self, source: str, call: Request) -> None:
         """Send the proposal, then let the local acceptor vote, so that all acceptors sync in parallel."""
-        self._time.unix_milliseconds = self._wiring.wall_clock()
+        # Only entries have a time, and a Call adds none.
+        if type(call) is not Call:
+            self._time.unix_milliseconds = self._wiring.wall_clock() // 1_000_000
         effects = self.leader.propose(call)
         self._timers.change(LOG, effects.timers)
         own_proposal = self._outbox.propose_now(effects.send)

@@ -32,6 +32,7 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.wire import Accept
 from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.values import LogCommand
 
 LogProposerMessage = (
     PhaseMessage | Chosen | Executed | Propose | Piggyback | Withdraw | PauseProposing | ResumeProposing | Expired
@@ -169,8 +170,10 @@ class LogProposer(Proposer):
 
         An `Upgrade` comes first if the log has not reached the cluster version (upgrades.py).
         """
-        actions = upgrade_for_next_batch(self._context) + self.queue.next_batch()
-        return encode_batch(ballot, actions, self.advance_clock(), time_for_next_batch(self._context))
+        queued = self.queue.next_batch()
+        # Only entries have a time, and commands come first in a batch.
+        time = time_for_next_batch(self._context) if queued and isinstance(queued[0], LogCommand) else 0
+        return encode_batch(ballot, upgrade_for_next_batch(self._context) + queued, self.advance_clock(), time)
 
     def _send_proposals(self, phase: Leading, proposed: list[Proposed]) -> Effects:
         """Send the proposals to all acceptors. If only one is in flight, the thrifty quorum selects its acceptors."""

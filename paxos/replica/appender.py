@@ -41,19 +41,14 @@ class Appender:
         # The entries of recent ids. They are kept at least until they are stored, because writes may be deferred.
         self.unwritten: dict[str, tuple[Entry, ...]] = {}
         # Likewise, the last version of each stream with a recent entry, and the slot of that entry.
-        self._heads: dict[str, tuple[int, int]] = {}
+        self.heads: dict[str, tuple[int, int]] = {}
         # The time of the last entry.
         self.last_time = store_reader.last_time() if group == LOG else 0
 
     @property
-    def has_unwritten(self) -> bool:
-        """Whether forget_written() may have anything to drop."""
-        return bool(self.unwritten or self._heads)
-
-    @property
     def has_streams(self) -> bool:
         """Whether the log has ever had an entry in a stream, even if that entry is not written yet."""
-        return bool(self._heads) or self.store_reader.has_streams()
+        return bool(self.heads) or self.store_reader.has_streams()
 
     def append(
         self, slot: int, batch: Batch, first_revision: int, first_id_revision: int
@@ -152,14 +147,14 @@ class Appender:
 
     def forget_written(self, end_slot: int) -> None:
         """Drop the cached entries and versions of the slots below `end_slot`."""
-        if self._heads:
-            self._heads = {stream: head for stream, head in self._heads.items() if head[1] >= end_slot}
+        if self.heads:
+            self.heads = {stream: head for stream, head in self.heads.items() if head[1] >= end_slot}
         if self.unwritten and next(iter(self.unwritten.values()))[0].slot < end_slot:
             self.unwritten = {key: entries for key, entries in self.unwritten.items() if entries[0].slot >= end_slot}
 
     def _note_heads(self, slot: int, runs: Iterable[Run]) -> None:
         for run in runs:
-            self._heads[run.stream] = run.version + run.count - 1, slot
+            self.heads[run.stream] = run.version + run.count - 1, slot
 
     def _admit(self, append: Append, index: int, revision: int, first_id_revision: int) -> list[Run] | Refusal:
         """Check the conditions of an append at this revision. Return its refusal, or the run of each of its parts.
@@ -177,7 +172,7 @@ class Appender:
         runs = []
         offset = 0
         for part in append.parts:
-            head = self._heads.get(part.stream)
+            head = self.heads.get(part.stream)
             last_version = head[0] if head else self.store_reader.last_version(part.stream)
             if part.if_version is not None and part.if_version != last_version:
                 return Refusal(append, RefusalCause.CONFLICT, revision - 1, part, last_version)

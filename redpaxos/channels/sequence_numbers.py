@@ -34,13 +34,19 @@ class SequenceCounter:
 
     def next(self, channel: str) -> int:
         """Return the number of the next frame."""
-        number = self._last.get(channel, self._forgotten_end) + 1
-        self._last[channel] = number
-        self._last.move_to_end(channel)
+        last = self._last
+        if channel not in last:
+            self._add(channel)
+        number = last[channel] + 1
+        last[channel] = number
+        last.move_to_end(channel)
+        return number
+
+    def _add(self, channel: str) -> None:
+        self._last[channel] = self._forgotten_end
         if len(self._last) > _CHANNEL_COUNT:
             _, forgotten_number = self._last.popitem(last=False)
             self._forgotten_end = max(self._forgotten_end, forgotten_number)
-        return number
 
     def last(self, channel: str) -> int:
         """Return the last number on a channel, or a higher number if the channel was evicted."""

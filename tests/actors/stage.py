@@ -143,7 +143,7 @@ class Stage(Host):
             timers=self.timers,
             random=Random(1),
             clock=lambda: self.milliseconds,
-            wall_clock=lambda: self.milliseconds,
+            wall_clock=lambda: 1_000_000 * self.milliseconds,
             mailbox=self.mailbox,
             host=self,
             former=former,

@@ -124,7 +124,7 @@ class Life:
             timers=self._clock,
             random=Random(1),
             clock=lambda: int(self._clock.now * 1000),
-            wall_clock=lambda: int(self._clock.now * 1000),
+            wall_clock=lambda: int(self._clock.now * 1e9),
             mailbox=mailbox,
             host=Host(),
             actors=tuple(each.kind for each in actor_kinds(self._config.roles)),

@@ -22,7 +22,7 @@ _APPENDS = (
         "if_version sees the writes to other streams",
         "Appender._admit",
         "part.if_version != last_version",
-        "(part.if_version != last_version or any(head[0] > last_version for head in self._heads.values()))",
+        "(part.if_version != last_version or any(head[0] > last_version for head in self.heads.values()))",
         "a condition conflicts only with writes to its own stream",
         ANSWERED,
     ),
