@@ -301,7 +301,7 @@ def test_a_sweep_answers_commands_that_were_executed_unnoticed() -> None:
     handler.handle("c1", submit(BLUE))
     replica = Replica(LOG, store_reader)
     end_cycle(store_reader, replica, replica.handle("p1", Chosen(0, FIRST, batch(BLUE))))
-    assert handler.handle("p1", Expired(SWEEP)) == sending("c1", done())
+    assert handler.handle("p1", Expired(SWEEP)) == sending("c1", done(is_repeat=True))
 
 
 def test_one_sweep_answers_failed_and_executed_commands() -> None:
