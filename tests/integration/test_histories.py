@@ -73,7 +73,7 @@ def test_the_results_of_a_cluster_are_linearizable(client: Client, history: Chro
 
 def decisions(corrupt: Callable[[Decision], Decision]) -> tuple[str, object]:
     """Return a patch that corrupts decisions of the log and of decrees."""
-    return "redpaxos.client.to_decision", lambda entry, mine: corrupt(to_decision(entry, mine=mine))
+    return "redpaxos.client.to_decision", lambda entry, **flags: corrupt(to_decision(entry, **flags))
 
 
 def results(corrupt: Callable[[KeyValueResult], KeyValueResult]) -> tuple[str, object]:

@@ -336,8 +336,8 @@ class _Inputs(ast.NodeTransformer):
             case ast.Attribute(_, name, context) if name in CLOCK_METHODS or not isinstance(context, ast.Load):
                 raise _ComputedError
             case ast.Name() | ast.Attribute() if ast.unparse(node).partition(".")[0] not in self._bound:
-                if (found := self._body.path(node, self._position)) is not None:
-                    return self._variable_for(node, self._body.usable(found))
+                found = self._body.path(node, self._position)
+                return self.generic_visit(node) if found is None else self._variable_for(node, self._body.usable(found))
             case ast.IfExp():
                 node.test = self._condition(node.test)
                 node.body = self.visit(node.body)
