@@ -109,7 +109,7 @@ def test_a_proposer_that_reuses_a_name_is_told_the_remedy(network, caplog, first
     second = Proposer.start(network, 1, [1])
 
     def propose_until_it_fails():
-        while True:  # A running namesake may answer, with the chosen value.
+        while True:  # A duplicate node may answer, with the chosen value.
             call = second.proxy().propose if uses_proxy else second.propose
             result = call("red", timeout=3600)
             assert (result.get(timeout=SECONDS) if uses_proxy else result).value == "blue"
