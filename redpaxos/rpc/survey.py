@@ -51,5 +51,7 @@ async def survey(connection: Connection) -> Limits:
     deadline = connection.loop.now + _SURVEY_SECONDS
     await connection.ask(EVERYONE, AskReport(), deadline, accept=is_complete, repeat_seconds=_REPEAT_SECONDS)
     days = [each["duplicate_window_days"] or float("inf") for each in settings.values() if each]
+    window_seconds = max(days) * _DAY_SECONDS if days else None
     value_bytes = settings.get(leader, {}).get("value_bytes")
-    return Limits(max(days) * _DAY_SECONDS if days else None, int(value_bytes) if value_bytes else None)
+    value_limit = int(value_bytes) if value_bytes else None
+    return Limits(window_seconds, value_limit)

@@ -100,7 +100,8 @@ class PageChecker:
         """Check that the oldest and the last version are those among the revisions that the page reports."""
         first = self._log.version_before(stream, page.first_revision) + 1
         last = self._log.version_before(stream, page.end_revision)
-        if not stream or (page.first_version, page.last_version) == (first, last):
+        versions_match = (page.first_version, page.last_version) == (first, last)
+        if not stream or versions_match:
             return ""
         return f"the versions go from {first} to {last}, not from {page.first_version} to {page.last_version}"
 
