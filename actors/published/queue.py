@@ -18,6 +18,7 @@ _FOLLOWER_CYCLE_COUNT = 10_000
 _FOLLOWER_CYCLE_BYTES = 16 * 1024 * 1024
 # Each value in a list costs about as much work as this many bytes.
 _ENTRY_BYTES = 128
+_BRACKET = ord("[")
 _REFUSAL_CYCLE_COUNT = 2000
 _READ_CYCLE_COUNT = 32
 # The memory limit for the addresses of proposals whose rejection is not yet published.
@@ -67,8 +68,7 @@ class JsonQueue:
     def put(self, payload: bytes) -> None:
         """Add a request, or reject it if the queue is full, and wake the actor."""
         self.arrived_count += 1
-        is_short = len(payload) <= _READ_BYTES
-        if is_short and (payload.find(b'"read"') > 0 or payload.find(b'"lookup"') > 0) and is_read(payload):
+        if len(payload) <= _READ_BYTES and _may_have_read(payload) and is_read(payload):
             self._put_read(payload)
             return
         added_bytes = self._added_bytes + len(payload) + _REQUEST_BYTES
@@ -89,7 +89,8 @@ class JsonQueue:
         """Equivalent to put() for each request, but faster if all are proposals and fit into the queue."""
         added_bytes = self._added_bytes + sum(map(len, payloads)) + _REQUEST_BYTES * len(payloads)
         waiting_bytes = added_bytes - self._taken_bytes
-        if waiting_bytes > self._limit_bytes or b'"read"' in b"".join([each[:_READ_BYTES] for each in payloads]):
+        short_payloads = [each for each in payloads if len(each) <= _READ_BYTES]
+        if waiting_bytes > self._limit_bytes or _may_have_read(b"".join(short_payloads)):
             for payload in payloads:
                 self.put(payload)
             return
@@ -164,13 +165,18 @@ class JsonQueue:
             payload = self.proposals.popleft()
             taken.append(payload)
             size_bytes += len(payload)
-            if len(payload) > _ENTRY_BYTES and payload.find(b'"values"') > 0:
+            # Searching for one byte is many times faster than searching for a word.
+            if len(payload) > _ENTRY_BYTES and _BRACKET in payload and payload.find(b'"values"') > 0:
                 # A list has at most one value more than it has commas.
                 value_count += min(payload.count(b","), MAX_VALUE_COUNT)
             if size_bytes + _ENTRY_BYTES * value_count >= limit_bytes:
                 break
         self._taken_bytes += size_bytes + _REQUEST_BYTES * len(taken)
         return taken
+
+
+def _may_have_read(text: bytes) -> bool:
+    return text.find(b'"read"') > 0 or text.find(b'"lookup"') > 0
 
 
 def _address_bytes(address: Address) -> int:

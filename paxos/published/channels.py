@@ -49,6 +49,7 @@ _MACHINE_CHARACTERS = 64
 _QUOTED_CHARACTERS = 200
 _FOUND_CHARACTERS = 12
 _DEPTH = 100
+_QUOTE = ord('"')
 _KINDS = {
     "values": "an array",
     "read": "an integer",
@@ -236,8 +237,9 @@ def _decode_all(payloads: Sequence[bytes], release: int) -> Sequence[_PlainText]
 
 
 def _may_be_deep(values: list[bytes]) -> list[bytes]:
-    """Return the values whose depth has to be checked. Short values and those with few brackets are safe."""
-    return [value for value in values if len(value) > 2 * _DEPTH and value.count(b"[") + value.count(b"{") > _DEPTH]
+    """Return the values whose depth has to be checked. Strings, short values and those with few brackets are safe."""
+    nested = [value for value in values if len(value) > 2 * _DEPTH and value[0] != _QUOTE]
+    return [value for value in nested if value.count(b"[") + value.count(b"{") > _DEPTH]
 
 
 def parse_request(payload: bytes, release: int = STREAM_RELEASE) -> Proposal | AppendProposal | JsonRead:
