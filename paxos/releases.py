@@ -68,6 +68,9 @@ TOMBSTONE_RELEASE = 7
 STREAM_RELEASE = 8
 """Entries have times, and may belong to streams. A store keeps the notes of its slots (notes.py)."""
 
+ROWID_RELEASE = 8
+"""The tables of a store that have large rows may have a rowid (actors/storage/schema.py)."""
+
 ID_JUMP_RELEASE = 8
 """A restore makes the numbers of ids() jump, as it does for fencing tokens."""
 

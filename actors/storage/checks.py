@@ -29,6 +29,11 @@ _LAST_REVISION = """SELECT * FROM revision WHERE group_name = ? AND first_revisi
 _MAX_INTEGER = 2**63 - 1
 
 
+def _in_key_order(table: str, columns: str, condition: str = "1") -> str:
+    """Return a query that reads rows through the table's key, as a lookup does (schema.ROWID_TABLES)."""
+    return f"SELECT {columns} FROM {table} WHERE {condition} ORDER BY {', '.join(KEYS[table])}"
+
+
 class Checks:
     """Runs the checks on one connection, and tracks the position of the background check."""
 
@@ -85,7 +90,7 @@ class Checks:
         """
         total = 0
         for condition in _NOT_RETAINED if table == "learned" and not is_complete else ("1",):
-            for row in self._connection.execute(f"SELECT *, {term(table)} FROM {table} WHERE {condition}"):
+            for row in self._connection.execute(_in_key_order(table, f"*, {term(table)}", condition)):
                 total += self._term_of(table, row)
                 yield row[:-1]
         sums[table] = total
@@ -98,7 +103,9 @@ class Checks:
 
     def sum_of(self, table: str) -> int:
         """Return a table's sum, without checking its rows."""
-        return int(self._connection.execute(f"SELECT coalesce(sum({term(table)}), 0) FROM {table}").fetchone()[0])
+        # Without the limit, SQLite would ignore the order.
+        terms = _in_key_order(table, f"{term(table)} AS term") + " LIMIT -1"
+        return int(self._connection.execute(f"SELECT coalesce(sum(term), 0) FROM ({terms})").fetchone()[0])
 
     def require_whole(self, table: str) -> None:
         """Raise StoreDamagedError unless a table has exactly the rows that were written to it.
@@ -210,7 +217,7 @@ class Checks:
         keys = ", ".join(KEYS[table])
         key_count = len(KEYS[table])
         condition = f"({keys}) > ({', '.join('?' * key_count)})" if self._key else "1"
-        statement = f"SELECT *, {term(table)} FROM {table} WHERE {condition} ORDER BY {keys}"
+        statement = _in_key_order(table, f"*, {term(table)}", condition)
         checked_bytes = 0
         added = 0
         revision = None

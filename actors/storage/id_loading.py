@@ -94,12 +94,13 @@ def _executed_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
 
 def _slot_rows(database: Database, last_slot: int | None) -> Iterator[Row]:
     """Yield the rows of all slots, except the log's slots up to `last_slot`."""
-    rows = database.read("slot_ids", "SELECT * FROM slot_ids")
+    rows = database.read("slot_ids", "SELECT * FROM slot_ids ORDER BY group_name, slot")
     if last_slot is None:
         yield from rows
         return
     yield from takewhile(lambda row: row[0] < LOG, rows)
-    yield from database.read("slot_ids", "SELECT * FROM slot_ids WHERE (group_name, slot) > (?, ?)", LOG, last_slot)
+    statement = "SELECT * FROM slot_ids WHERE (group_name, slot) > (?, ?) ORDER BY group_name, slot"
+    yield from database.read("slot_ids", statement, LOG, last_slot)
 
 
 def _ids_of_slot(database: Database, slot: int) -> Pairs | None:

@@ -227,11 +227,11 @@ def _connect_to_existing(path: Path, checkpoint_bytes: int) -> sqlite3.Connectio
 
 def _read_owner(connection: sqlite3.Connection, path: Path) -> Owner:
     """Return the owner row of the store."""
-    found = dict(connection.execute("SELECT name, sql FROM sqlite_master"))
+    found = dict(connection.execute("SELECT name, sql FROM sqlite_master WHERE sql IS NOT NULL"))
     # The write-ahead log may have a later format than the header of the file.
-    tables = schema.tables_of(_known_release(path, connection.execute("PRAGMA user_version").fetchone()[0]))
-    if found != tables:
-        raise damaged(path, f"tables {','.join(map(str, found)) or '(none)'}", ",".join(tables))
+    release = _known_release(path, connection.execute("PRAGMA user_version").fetchone()[0])
+    if not schema.has_tables_of(release, found):
+        raise damaged(path, f"tables {','.join(map(str, found)) or '(none)'}", ",".join(schema.tables_of(release)))
     rows = connection.execute("SELECT * FROM store").fetchall()
     if len(rows) != 1 or not schema.is_intact("store", rows[0]):
         raise damaged(path, f"{len(rows)} rows that name its owner, or one with a wrong checksum", "one row")

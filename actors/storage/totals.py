@@ -84,17 +84,23 @@ class Totals:
         execute(f"CREATE TEMP TABLE IF NOT EXISTS totals ({columns}) WITHOUT ROWID")
         for table in tables:
             execute("INSERT INTO totals (name, total, passed) VALUES (?, ?, 0)", (table, sums.get(table, 0)))
-            added = _change(table, "+", "NEW.")
-            removed = _change(table, "-", "OLD.")
-            for event, body in (("INSERT", added), ("DELETE", removed), ("UPDATE", removed + added)):
-                execute(f"CREATE TEMP TRIGGER {table}_{event} AFTER {event} ON main.{table} BEGIN {body} END")
             if name := _SLOT_SUMS.get(table):
                 execute("INSERT INTO totals (name, total) VALUES (?, ?)", (name, sums.get(name, 0)))
-                execute(
-                    f"CREATE TEMP TRIGGER {name} AFTER INSERT ON main.{table} WHEN NEW.group_name = '{LOG}'"
-                    f" BEGIN UPDATE totals SET total = total + NEW.slot % {SLOT_MODULUS} + 1"
-                    f" WHERE name = '{name}'; END"
-                )
+            self.add_triggers(table)
+
+    def add_triggers(self, table: str) -> None:
+        """Create the triggers that maintain a table's sums. Dropping the table drops them."""
+        execute = self._connection.execute
+        added = _change(table, "+", "NEW.")
+        removed = _change(table, "-", "OLD.")
+        for event, body in (("INSERT", added), ("DELETE", removed), ("UPDATE", removed + added)):
+            execute(f"CREATE TEMP TRIGGER {table}_{event} AFTER {event} ON main.{table} BEGIN {body} END")
+        if name := _SLOT_SUMS.get(table):
+            execute(
+                f"CREATE TEMP TRIGGER {name} AFTER INSERT ON main.{table} WHEN NEW.group_name = '{LOG}'"
+                f" BEGIN UPDATE totals SET total = total + NEW.slot % {SLOT_MODULUS} + 1"
+                f" WHERE name = '{name}'; END"
+            )
 
     def text(self) -> str:
         """Return the sums as text for parse()."""

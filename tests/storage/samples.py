@@ -4,7 +4,7 @@ from typing import Any
 
 from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.releases import STORE_CHECK_RELEASE
+from redpaxos.paxos.releases import ROWID_RELEASE
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Promised, Record, RoundUsed, Voted
@@ -12,8 +12,8 @@ from redpaxos.paxos.storage.records import KnownChosen, Learned, PeerStore, Prom
 PAGE = 1 << 40
 """A limit that no page reaches."""
 
-UPGRADE = Releases().turn_to(STORE_CHECK_RELEASE)
-"""The records after which a store has its sums on disk."""
+UPGRADE = Releases().turn_to(ROWID_RELEASE)
+"""The records after which a store has its sums on disk, and the tables of the latest format."""
 
 
 def ballot(number: int) -> Ballot:

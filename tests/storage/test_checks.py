@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from redpaxos.actors.storage import schema
+from redpaxos.actors.storage import database, schema
 from redpaxos.actors.storage.base import Storage, StoreDamagedError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.groups import LOG
@@ -20,6 +20,14 @@ from tests.storage.samples import PAGE, UPGRADE, ballot, bare, check_all, conten
 
 SLOTS = [learned(slot, 1 + slot, f"id {slot}") for slot in range(10)]
 TABLES = {"vote": "voted", "learned": "learned"}
+
+
+@pytest.fixture(autouse=True, params=[True, False], ids=["rowids", "no rowids"])
+def has_rowids(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> bool:
+    """Run each test with both forms of the tables. A store that is large at its upgrade gets no rowids."""
+    if not request.param:
+        monkeypatch.setattr(database, "_REWRITTEN_BYTES", 0)
+    return bool(request.param)
 
 
 def change(path: Path, statement: str) -> None:
@@ -211,7 +219,9 @@ def test_an_older_store_refuses_a_damaged_learned_slot(open_store) -> None:
         open_store()
 
 
-def test_a_store_that_is_killed_at_any_statement_of_its_upgrade_opens_intact(store_kind: str, quick_path: Path) -> None:
+def test_a_store_that_is_killed_at_any_statement_of_its_upgrade_opens_intact(
+    store_kind: str, quick_path: Path, *, has_rowids: bool
+) -> None:
     path = quick_path / "running" / "store.sqlite3"
     copies: list[Path] = []
     statements: list[str] = []
@@ -231,7 +241,7 @@ def test_a_store_that_is_killed_at_any_statement_of_its_upgrade_opens_intact(sto
         connection.set_trace_callback(None)
         copy_files("the end")
     assert "DROP TABLE store" in statements
-    assert not any("FROM learned" in statement or "FROM voted" in statement for statement in statements)
+    assert any("FROM learned" in statement or "FROM voted" in statement for statement in statements) == has_rowids
     for copy in copies:
         with contextlib.closing(ON_DISK[store_kind](copy / path.name, cluster="demo", node="n1")) as store:
             assert contents(store)[1:] == answers
