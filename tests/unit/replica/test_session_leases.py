@@ -29,6 +29,15 @@ def test_a_session_expires_without_keep_alives_or_logged_operations() -> None:
     assert leases.find_expired(5150, 150) == [ExpireSession(2, 150)]
 
 
+def test_a_leader_without_sessions_has_no_work_until_one_is_opened() -> None:
+    opened = sessions()
+    assert SessionLeases(opened).has_work(5000)
+    leases = leases_of(opened)
+    assert not leases.has_work(9000)
+    opened.open(OpenSession("c", 1, 100))
+    assert leases.has_work(9000)
+
+
 def test_a_renewed_session_lasts_its_full_timeout_from_the_renewal() -> None:
     leases = leases_of(sessions(100))
     assert leases.renew(1)
