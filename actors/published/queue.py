@@ -12,7 +12,7 @@ from redpaxos.paxos.published.address import Address, address_of, is_read
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 
 # The limits for one cycle. A follower only stores proposals, which is cheap.
-_LEADER_CYCLE_COUNT = 400
+_LEADER_CYCLE_COUNT = 1000
 _LEADER_CYCLE_BYTES = 1024 * 1024
 _FOLLOWER_CYCLE_COUNT = 10_000
 _FOLLOWER_CYCLE_BYTES = 16 * 1024 * 1024

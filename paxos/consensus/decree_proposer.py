@@ -31,7 +31,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import Promise
-from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.settings import Settings, batch_limit
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import RoundUsed
 
@@ -57,7 +57,7 @@ class DecreeProposer(Proposer):
     def __init__(
         self, group: str, context: NodeContext, store_reader: StoreReader, first_ballots: FirstBallots | None = None
     ) -> None:
-        super().__init__(group, context, store_reader, DecreeProposals(context.settings.batch_bytes), first_ballots)
+        super().__init__(group, context, store_reader, DecreeProposals(batch_limit(context.settings)), first_ballots)
         # A client has queried the decision. Only a campaign that begins after the query can answer it.
         self._is_finding_decision = False
         # Whether the proposer is backing off after a rejection.

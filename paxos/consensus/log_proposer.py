@@ -31,6 +31,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import Accept
+from redpaxos.paxos.settings import batch_limit
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import LogCommand
 
@@ -53,7 +54,7 @@ class LogProposer(Proposer):
         first_ballots: FirstBallots | None = None,
     ) -> None:
         """`clock` is the log's clock after the last executed slot."""
-        super().__init__(group, context, store_reader, ProposalQueue(context.settings.batch_bytes), first_ballots)
+        super().__init__(group, context, store_reader, ProposalQueue(batch_limit(context.settings)), first_ballots)
         self._context = context
         self._time = context.time
         # The role group must include the thrifty quorum as a role, because it counts votes.

@@ -210,7 +210,7 @@ def parse_plain(payloads: Sequence[bytes], value_bytes: int, release: int) -> Js
     replies = tuple([text.reply for text in texts])
     if not all(REPLY_NAME.fullmatch(name) for name in set(replies) if name):
         return None
-    values = [bytes(text.value) for text in texts]
+    values = [b"" + text.value for text in texts]  # This is twice as fast as bytes().
     if any(_may_be_deep(values)):
         return None
     if type(texts[0]) is _PlainText:

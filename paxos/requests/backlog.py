@@ -8,11 +8,10 @@ method scans more proposals than it returns.
 
 from collections import OrderedDict, deque
 from itertools import count, repeat
-from operator import add
 
 from msgspec import Struct
 
-from redpaxos.paxos.batch import action_size
+from redpaxos.paxos.batch import action_size, action_sizes
 from redpaxos.paxos.requests.waiting_commands import Duplicate
 from redpaxos.paxos.values import Command, LogCommand
 
@@ -73,10 +72,13 @@ class Backlog:
 
     def add_all(self, commands: tuple[LogCommand, ...], replies: tuple[str, ...]) -> bool:
         """Add proposals with distinct, new ids. If they do not all fit, add nothing and return False."""
-        sizes = [_PROPOSAL_BYTES + size for size in map(add, map(action_size, commands), map(len, replies))]
-        if self._size_bytes + sum(sizes) > self._limit_bytes:
+        sizes = [
+            _PROPOSAL_BYTES + size + len(reply) for size, reply in zip(action_sizes(commands), replies, strict=True)
+        ]
+        size_bytes = self._size_bytes + sum(sizes)
+        if size_bytes > self._limit_bytes:
             return False
-        self._size_bytes += sum(sizes)
+        self._size_bytes = size_bytes
         kept = map(KeptProposal, commands, replies, count(self._added_number + 1), sizes)
         self.by_id.update(zip([command.id for command in commands], kept, strict=True))
         self._added_number += len(commands)

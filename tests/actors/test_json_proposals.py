@@ -43,7 +43,9 @@ def test_other_requests_are_answered_in_the_first_cycle_of_a_burst() -> None:
     stage.put("client", FindLeader(), target="proposers", store="")
     stage.actor.run()
     assert [type(message) for message in stage.said].count(LeaderInfo) == 1
-    assert sum(len(decode_batch(message.value).actions) for message in stage.said if isinstance(message, Accept)) < 500
+    assert (
+        sum(len(decode_batch(message.value).actions) for message in stage.said if isinstance(message, Accept)) <= 1000
+    )
 
 
 def test_the_leader_proposes_a_burst_in_batches_and_in_order() -> None:
@@ -115,6 +117,15 @@ def test_only_a_burst_tells_the_roles_that_messages_may_be_late() -> None:
         publish(stage, count)
         stage.drain()
         assert (time.burst_until > time.milliseconds) == is_burst
+
+
+@pytest.mark.parametrize("request_text", [b'{"read":1,"reply":"me"}', b'{"lookup":"a","reply":"me"}'])
+def test_a_read_inside_a_burst_does_not_wait_behind_its_proposals(request_text) -> None:
+    queue = JsonQueue(64 * 1024 * 1024, lambda: None)
+    proposals = [b'{"value":"%b"}' % (b"v" * 5000), b'{"value":{"read":1}}']
+    queue.put_many([*proposals, request_text])
+    assert queue.take_reads() == ([request_text], 0)
+    assert queue.take_proposals(TERM, 1000) == (proposals, 0)
 
 
 @pytest.mark.parametrize(("term", "most_count"), [(TERM, 10), (None, 140)])

@@ -7,7 +7,7 @@ import pytest
 
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
-from redpaxos.paxos.settings import SETTING_NAMES, Settings
+from redpaxos.paxos.settings import SETTING_NAMES, Settings, batch_limit
 
 UNLIMITED_BY_ZERO = ("retention_entries", "retention_bytes", "retention_days", "duplicate_window_days", "scrub_seconds")
 NUMBERS = [name for name in SETTING_NAMES if name != "quorum_first"]
@@ -56,11 +56,18 @@ def test_a_time_of_more_than_a_day_is_refused_by_its_name(name: str, value: floa
 
 @pytest.mark.parametrize("name", ["value_bytes", "batch_bytes", "page_bytes"])
 def test_sizes_that_would_not_fit_a_frame_are_refused(name: str) -> None:
-    rest = sum(getattr(Settings(), other) for other in ("value_bytes", "batch_bytes", "page_bytes") if other != name)
+    defaults = {"value_bytes": 1024 * 1024, "batch_bytes": 64 * 1024, "page_bytes": 256 * 1024}  # Those of 0.7.
+    rest = sum(defaults.values()) - defaults[name]
     largest = msgspec.structs.replace(Settings(), **{name: FRAME_BYTES // 2 - rest})
     assert largest.checked() == largest
     with pytest.raises(ConfigurationError, match=f"at most {FRAME_BYTES // 2} together, found {FRAME_BYTES // 2 + 1}"):
         msgspec.structs.replace(largest, **{name: FRAME_BYTES // 2 - rest + 1}).checked()
+
+
+@pytest.mark.parametrize(("room_kibibytes", "limit_kibibytes"), [(64, 64), (100, 100), (256, 256), (5000, 256)])
+def test_the_default_batch_shrinks_to_fit_beside_a_large_value(room_kibibytes: int, limit_kibibytes: int) -> None:
+    settings = Settings(value_bytes=FRAME_BYTES // 2 - Settings().page_bytes - room_kibibytes * 1024).checked()
+    assert batch_limit(settings) == limit_kibibytes * 1024
 
 
 def test_a_time_of_a_whole_day_is_accepted() -> None:
