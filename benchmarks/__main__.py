@@ -307,11 +307,12 @@ def published(
 @click.option(
     "--before",
     type=click.Path(path_type=Path, exists=True),
-    help="The baseline: a checkout, or the Python of its environment.  [default: the wheel of 0.6.0]",
+    help="The baseline: a checkout, or the Python of its environment.  [default: the wheel of 0.7.0]",
 )
 @click.option("--rounds", default=8, show_default=True, type=click.IntRange(1), help="Each starts all systems anew.")
 @click.option("--seconds", default=1.0, show_default=True, type=click.FloatRange(0.1), help="For each case and round.")
 @click.option("--entries", default=50_000, show_default=True, type=click.IntRange(1), help="How many are read.")
+@click.option("--ids", default=1_000_000, show_default=True, type=click.IntRange(0), help="The size of the long log.")
 @click.option(
     "--json",
     "json_path",
@@ -324,9 +325,16 @@ def published(
     help="Where everybody's disks are.  [default: a temporary directory]",
 )
 def log(
-    *, before: Path | None, rounds: int, seconds: float, entries: int, json_path: Path | None, data_dir: Path | None
+    *,
+    before: Path | None,
+    rounds: int,
+    seconds: float,
+    entries: int,
+    ids: int,
+    json_path: Path | None,
+    data_dir: Path | None,
 ) -> None:
-    """Compare published proposals, batches and reads with 0.6.0, NATS JetStream and Redis Streams.
+    """Compare published proposals, batches and reads with 0.7.0, NATS JetStream, and the Streams of Redis and Valkey.
 
     The variables NATS_SERVER and STREAMS_SERVER choose other programs than the installed ones. Streams needs WAITAOF,
     which came with Redis 7.2.
@@ -334,7 +342,7 @@ def log(
     baseline = _older_checkout(before) if before else None
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
     with console.status("starting") as status:
-        outcome = run_log(Log(rounds, seconds, entries), baseline, status.update, data_dir)
+        outcome = run_log(Log(rounds, seconds, entries, ids), baseline, status.update, data_dir)
     write_json(outcome, json_path or _RESULTS / "log.json")
     console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
     click.echo(f"\n{log_table(outcome)}")

@@ -8,6 +8,7 @@ process that only count responses. They differ in what they do for a value:
 - Streams syncs it on the primary and one replica, but does not deduplicate it.
 
 base          the interface of a log, and the loop that keeps requests in flight
+documents     a realistic value
 redpaxos_log  the three systems
 jetstream
 streams

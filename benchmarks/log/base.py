@@ -13,9 +13,11 @@ from benchmarks.systems.processes import ProcessError
 
 T = TypeVar("T")
 
-VALUE_BYTES = 64
+SMALL_VALUE = b'"%b"' % (b"v" * 62)
 BLANK_ID = b"#" * 36
 """The placeholder for the id in a request template. It is as long as a UUID."""
+BLANK_STREAM = b"???"
+"""The placeholder for one of 4,096 stream names."""
 _TIMEOUT_SECONDS = 60.0
 _RETRY_SECONDS = 0.05
 _CHUNK_BYTES = 256 * 1024
@@ -24,10 +26,12 @@ _TAIL_BYTES = 32
 
 
 class Load(Struct, frozen=True):
-    """The number of requests in flight, and the number of values in each."""
+    """How many requests are in flight, and what each contains."""
 
     request_count: int
     value_count: int = 1
+    value: bytes = SMALL_VALUE
+    has_streams: bool = False
 
 
 Limit = Callable[[int], bool]
@@ -87,10 +91,13 @@ def keep_in_flight(sending: socket.socket, template: bytes, answers: Answers, co
 
 
 def with_new_ids(template: bytes, count: int) -> bytes:
-    """Return `count` copies of a request, each with a random id in place of BLANK_ID."""
+    """Return `count` copies of a request, each with a random id in place of BLANK_ID, and a random stream."""
     before, after = template.split(BLANK_ID)
     random_bytes = len(BLANK_ID) // 2
     ids = os.urandom(random_bytes * count).hex(" ", random_bytes).encode().split()
+    if BLANK_STREAM in before:
+        start, middle = before.split(BLANK_STREAM)
+        return b"".join([start + each[: len(BLANK_STREAM)] + middle + each + after for each in ids])
     return before + (after + before).join(ids) + after
 
 

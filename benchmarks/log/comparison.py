@@ -1,7 +1,8 @@
 """Measure the logs in interleaved rounds, and print the ratios.
 
-Each round starts every system from scratch, so that none inherits a long log. The systems alternate for each load, and
-a ratio is taken within a round. After each load, a system must have stored exactly the values that it has acknowledged.
+Each round starts every system from scratch, so that none inherits a long log. The exception is one log that shows the
+cost of many ids. The systems alternate for each load, and a ratio is taken within a round. After each load, a system
+must have stored exactly the values that it has acknowledged.
 """
 
 import os
@@ -16,22 +17,32 @@ from msgspec import Struct
 
 from benchmarks.conditions import gather, is_memory
 from benchmarks.log.base import Limit, Load, Log
+from benchmarks.log.documents import order_document
 from benchmarks.log.jetstream import JetStreamLog, find_nats
 from benchmarks.log.redpaxos_log import RedpaxosLog
-from benchmarks.log.streams import StreamsLog, find_streams_server
+from benchmarks.log.streams import StreamsLog, find_streams_servers
 from benchmarks.peers.roster import OURS
 from benchmarks.published import compared
 from benchmarks.report import markdown
 from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, unpack_wheel
 from benchmarks.systems.processes import ProcessError
 
-BASELINE, JETSTREAM, STREAMS = "baseline", "NATS JetStream", "Redis Streams"
+BASELINE, JETSTREAM, STREAMS, VALKEY = "baseline", "NATS JetStream", "Redis Streams", "Valkey Streams"
+FILLED = "redpaxos with many ids"
 SINGLES, BATCHES, READS = "1,000 single proposals in flight", "ten batches of 100 in flight", "JSON read of a long log"
+LETTERS, DOCUMENTS = "200 values of 4 KiB in flight, one repeated letter", "200 documents of 4 KiB in flight"
+IN_STREAMS = "1,000 proposals to 4,096 streams in flight"
 
-_BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/release_6/redpaxos-0.6.0-py3-none-any.whl"
-_LOADS = {SINGLES: Load(1000), BATCHES: Load(10, 100)}
-# The baseline and Debian's JetStream have no atomic batches.
-_WITH_BATCHES = (OURS, STREAMS)
+_BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/release_7/redpaxos-0.7.0-py3-none-any.whl"
+_LOADS = {
+    SINGLES: Load(1000),
+    BATCHES: Load(10, 100),
+    IN_STREAMS: Load(1000, has_streams=True),
+    LETTERS: Load(200, value=b'"%b"' % (b"v" * 4094)),
+    DOCUMENTS: Load(200, value=order_document(4096)),
+}
+# The baseline has no streams, and Debian's JetStream has no atomic batches. The filled log runs only one load.
+_LEFT_OUT = {BASELINE: (IN_STREAMS,), JETSTREAM: (BATCHES, IN_STREAMS), FILLED: tuple(_LOADS.keys() - {SINGLES})}
 _WARM_UP_SECONDS = 0.2
 # A system keeps working for a moment after its load.
 _PAUSE_SECONDS = 0.15
@@ -45,6 +56,8 @@ class Plan(Struct, frozen=True):
     round_count: int
     seconds: float
     read_count: int
+    # The ids in a further log of redpaxos, which is filled once. With 0 there is no such log.
+    id_count: int
 
 
 class Outcome(Struct, frozen=True):
@@ -57,8 +70,8 @@ class Outcome(Struct, frozen=True):
 def run_log(
     plan: Plan, baseline: Checkout | None, report_progress: Callable[[str], None], data_directory: Path | None
 ) -> Outcome:
-    """Measure all loads. The default baseline is 0.6.0."""
-    with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary:
+    """Measure all loads. The default baseline is 0.7.0."""
+    with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary, ExitStack() as stack:
         directory = Path(temporary)
         outcome = Outcome(gather(directory))
         conditions = outcome.conditions
@@ -70,23 +83,35 @@ def run_log(
             OURS: partial(RedpaxosLog, checkout=THIS_CHECKOUT),
             BASELINE: partial(RedpaxosLog, checkout=baseline or unpack_wheel(_BASELINE_WHEEL, directory / "wheel")),
         }
+        servers = find_streams_servers()
         for name, kind, program, needed in (
             (JETSTREAM, JetStreamLog, find_nats(), "nats-server"),
-            (STREAMS, StreamsLog, find_streams_server(), "Redis or Valkey with WAITAOF"),
+            (STREAMS, StreamsLog, servers.get("Redis"), "Redis 7.2 or later"),
+            (VALKEY, StreamsLog, servers.get("Valkey"), "Valkey"),
         ):
             if program is None:
-                conditions[name] = f"left out: no {needed}; benchmarks/peers/install.sh installs it"
+                conditions[name] = f"left out: no {needed}; see benchmarks/peers/install.sh"
             else:
                 makers[name] = partial(kind, program=program)
+        lasting: dict[str, Log] = {}
+        if plan.id_count:
+            report_progress(f"filling a log with {plan.id_count:,} ids")
+            conditions[FILLED] = f"{plan.id_count:,} before the first round"
+            lasting[FILLED] = RedpaxosLog(directory / "filled", THIS_CHECKOUT)
+            stack.callback(lasting[FILLED].close)
+            lasting[FILLED].open()
+            lasting[FILLED].append(_LOADS[SINGLES], lambda sent_count: sent_count < plan.id_count)
         for number in range(plan.round_count):
             report_progress(f"round {number + 1} of {plan.round_count}")
             # Vary the order of the systems.
             in_order = dict(reversed(makers.items())) if number % 2 else makers
-            _run_round(plan, in_order, directory, outcome)
+            _run_round(plan, in_order, lasting, directory, outcome)
         return outcome
 
 
-def _run_round(plan: Plan, makers: dict[str, MakeLog], directory: Path, outcome: Outcome) -> None:
+def _run_round(
+    plan: Plan, makers: dict[str, MakeLog], lasting: dict[str, Log], directory: Path, outcome: Outcome
+) -> None:
     with ExitStack() as stack:
         own_directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)))
         logs: dict[str, Log] = {}
@@ -97,7 +122,7 @@ def _run_round(plan: Plan, makers: dict[str, MakeLog], directory: Path, outcome:
             log.append(_LOADS[SINGLES], _for_seconds(_WARM_UP_SECONDS))
             outcome.conditions[name] = ", ".join(log.about().values())
             logs[name] = log
-        for label, name, rate in _rates(plan, logs):
+        for label, name, rate in _rates(plan, logs | lasting):
             outcome.rates.setdefault(label, {}).setdefault(name, []).append(rate)
 
 
@@ -105,9 +130,9 @@ def _rates(plan: Plan, logs: dict[str, Log]) -> Iterator[tuple[str, str, float]]
     """Measure each load on each system that supports it, and yield both names with the rate."""
     for label, load in _LOADS.items():
         for name, log in logs.items():
-            if load.value_count == 1 or name in _WITH_BATCHES:
+            if label not in _LEFT_OUT.get(name, ()):
                 yield label, name, _append_rate(name, log, load, plan.seconds)
-    readable = {name: log for name, log in logs.items() if isinstance(log, RedpaxosLog)}
+    readable = {name: log for name, log in logs.items() if isinstance(log, RedpaxosLog) and name != FILLED}
     # Both read entries of single proposals, and both are filled first, so that the reads are close in time.
     first_revisions = {name: log.last_revision() + 1 for name, log in readable.items()}
     for log in readable.values():
@@ -148,7 +173,5 @@ def log_table(outcome: Outcome) -> str:
     rows = []
     for label, rates in outcome.rates.items():
         others = {name: theirs for name, theirs in rates.items() if name != OURS}
-        if label == BATCHES:
-            others = {f"the {BASELINE}'s single proposals": outcome.rates[SINGLES][BASELINE], **others}
         rows += [[label, name, *compared(rates[OURS], theirs)] for name, theirs in others.items()]
     return markdown(["load", "beside", "our entries a second", "theirs", "median ratio", "lowest to highest"], rows)

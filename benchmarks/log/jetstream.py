@@ -11,7 +11,6 @@ from typing import Any
 
 from benchmarks.log.base import (
     BLANK_ID,
-    VALUE_BYTES,
     Answers,
     Limit,
     Load,
@@ -80,8 +79,8 @@ class JetStreamLog:
         if load.value_count > 1:
             raise ValueError("JetStream is measured only with single values")
         headers = b"NATS/1.0\r\nNats-Msg-Id: %b\r\n\r\n" % BLANK_ID
-        sizes = b"%d %d" % (len(headers), len(headers) + VALUE_BYTES)
-        template = b"HPUB log inbox %b\r\n%b%b\r\n" % (sizes, headers, b"v" * VALUE_BYTES)
+        sizes = b"%d %d" % (len(headers), len(headers) + len(load.value))
+        template = b"HPUB log inbox %b\r\n%b%b\r\n" % (sizes, headers, load.value)
         with self._connect() as connection:
             answers = Answers(connection, b'"seq":', 1, b'"error":', (b"PING\r\n", b"PONG\r\n"))
             return keep_in_flight(connection, template, answers, load.request_count, may_send)

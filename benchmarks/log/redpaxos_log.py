@@ -9,14 +9,13 @@ import msgspec
 
 import redpaxos
 from benchmarks.load.wire import Wire, command
-from benchmarks.log.base import BLANK_ID, VALUE_BYTES, Answers, Limit, Load, keep_in_flight, open_connection, receive
+from benchmarks.log.base import BLANK_ID, BLANK_STREAM, Answers, Limit, Load, keep_in_flight, open_connection, receive
 from benchmarks.systems.base import direct
 from benchmarks.systems.checkout import Checkout
 from benchmarks.systems.processes import ProcessError
 from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
 
 _PREFIX = f"redpaxos:{CLUSTER}:"
-_VALUE = b'"%b"' % (b"v" * (VALUE_BYTES - 2))
 _PAGE_SECONDS = 60.0
 
 
@@ -50,10 +49,11 @@ class RedpaxosLog:
 
     def append(self, load: Load, may_send: Limit) -> int:
         """Publish proposals, and count their entries on `chosen`."""
-        field = b'"value":%b' % _VALUE
+        field = b'"value":%b' % load.value
         if load.value_count > 1:
-            field = b'"values":[%b]' % b",".join([_VALUE] * load.value_count)
-        template = command(b"PUBLISH", f"{_PREFIX}propose".encode(), b'{"id":"%b",%b}' % (BLANK_ID, field))
+            field = b'"values":[%b]' % b",".join([load.value] * load.value_count)
+        stream = b'"stream":"log-%b",' % BLANK_STREAM if load.has_streams else b""
+        template = command(b"PUBLISH", f"{_PREFIX}propose".encode(), b'{%b"id":"%b",%b}' % (stream, BLANK_ID, field))
         with open_connection(self._cluster.url) as sending, open_connection(self._cluster.url) as listening:
             sending.sendall(command(b"CLIENT", b"REPLY", b"OFF"))
             for name in ("chosen", "rejected"):

@@ -11,7 +11,7 @@ from contextlib import ExitStack, suppress
 from pathlib import Path
 
 from benchmarks.load.wire import command
-from benchmarks.log.base import BLANK_ID, VALUE_BYTES, Limit, Load, open_connection, receive, retry, with_new_ids
+from benchmarks.log.base import BLANK_ID, BLANK_STREAM, Limit, Load, open_connection, receive, retry, with_new_ids
 from benchmarks.systems.redis_always import SYNCED, durability, server_version
 from tests.servers import RedisServer, ServerError, server_of_the_wheel
 
@@ -21,23 +21,28 @@ _WAIT = command(b"WAITAOF", b"1", b"1", b"0")
 _WAIT_REPLIES = (b"*2\r\n:1\r\n:1\r\n", b"*2\r\n:1\r\n:2\r\n")
 # WAITAOF blocks its connection, so several connections alternate.
 _CONNECTION_COUNT = 2
+_TOTAL_LENGTH = """
+    local total = 0
+    for _, key in ipairs(redis.call('KEYS', 'log*')) do total = total + redis.call('XLEN', key) end
+    return total
+"""
 
 
-def find_streams_server() -> str | None:
-    """Return a Redis or Valkey that supports WAITAOF: the one in STREAMS_SERVER, or else an installed one."""
-    if chosen := os.environ.get("STREAMS_SERVER"):
-        names = [chosen]
-    else:
-        names = ["redis-server", "valkey-server"]
-        with suppress(ServerError):
-            names.append(server_of_the_wheel())
-    return next((program for program in map(shutil.which, names) if program and _has_waitaof(program)), None)
+def find_streams_servers() -> dict[str, str]:
+    """Return a Redis and a Valkey that support WAITAOF, by product name, if they exist.
 
-
-def _has_waitaof(program: str) -> bool:
-    output = subprocess.run([program, "--version"], check=False, capture_output=True, text=True).stdout
-    version = re.search(r"v=(\d+)\.(\d+)", output)
-    return version is not None and (int(version[1]), int(version[2])) >= _WAITAOF_VERSION
+    The program in STREAMS_SERVER takes precedence over the installed ones.
+    """
+    names = [os.environ.get("STREAMS_SERVER", ""), "redis-server", "valkey-server"]
+    with suppress(ServerError):
+        names.append(server_of_the_wheel())
+    programs: dict[str, str] = {}
+    for program in filter(None, map(shutil.which, names)):
+        output = subprocess.run([program, "--version"], check=False, capture_output=True, text=True).stdout
+        version = re.search(r"v=(\d+)\.(\d+)", output)
+        if version is not None and (int(version[1]), int(version[2])) >= _WAITAOF_VERSION:
+            programs.setdefault("Valkey" if output.startswith("Valkey") else "Redis", program)
+    return programs
 
 
 class _Server(RedisServer):
@@ -78,8 +83,9 @@ class StreamsLog:
 
     def append(self, load: Load, may_send: Limit) -> int:
         """Send each connection's share of the requests in one pipeline, which ends with WAITAOF."""
-        value = (b"value", b"v" * VALUE_BYTES)
-        template = command(b"XADD", b"log", b"*", b"id", BLANK_ID, *value)
+        value = (b"value", load.value)
+        key = b"log-" + BLANK_STREAM if load.has_streams else b"log"
+        template = command(b"XADD", key, b"*", b"id", BLANK_ID, *value)
         if load.value_count > 1:
             further = command(b"XADD", b"log", b"*", *value) * (load.value_count - 1)
             template = command(b"MULTI") + template + further + command(b"EXEC")
@@ -99,8 +105,8 @@ class StreamsLog:
                 idle.append(waiting.popleft())
 
     def entry_count(self) -> int:
-        """Return the length of the stream."""
-        return int(self._primary.cli("XLEN", "log"))
+        """Return the total length of the streams."""
+        return int(self._primary.cli("EVAL", _TOTAL_LENGTH, "0"))
 
     def _are_replicas_synced(self) -> bool:
         with open_connection(self._primary.url) as connection:

@@ -8,8 +8,21 @@ import pytest
 from click.testing import CliRunner
 
 from benchmarks.__main__ import main
-from benchmarks.log.base import BLANK_ID, Answers, keep_in_flight
-from benchmarks.log.comparison import BASELINE, BATCHES, READS, SINGLES, STREAMS, Outcome, log_table
+from benchmarks.log.base import BLANK_ID, BLANK_STREAM, Answers, keep_in_flight, with_new_ids
+from benchmarks.log.comparison import (
+    BASELINE,
+    BATCHES,
+    DOCUMENTS,
+    FILLED,
+    IN_STREAMS,
+    LETTERS,
+    READS,
+    SINGLES,
+    STREAMS,
+    Outcome,
+    log_table,
+)
+from benchmarks.log.documents import order_document
 from benchmarks.systems.processes import ProcessError
 
 pytestmark = pytest.mark.needs("Linux")
@@ -35,13 +48,25 @@ def test_a_rejection_aborts_the_run():
         run_loop([b"done err", b"or: full"], 2)
 
 
-def test_batches_are_compared_with_the_single_proposals_of_the_baseline_in_the_same_round():
+def test_each_request_gets_its_own_id_and_one_of_many_streams():
+    requests = [line.split() for line in with_new_ids(BLANK_STREAM + b" " + BLANK_ID + b"\n", 100).splitlines()]
+    assert len({request_id for _, request_id in requests}) == 100
+    assert len({stream for stream, _ in requests}) > 50
+
+
+def test_the_document_has_the_size_of_the_repeated_letters_and_many_arrays():
+    document = order_document(4096)
+    assert len(document) == 4096
+    assert len(json.loads(document)["lines"]) > 20
+
+
+def test_each_ratio_compares_rates_of_the_same_round():
     rates = {
         SINGLES: {"redpaxos": [20, 30], BASELINE: [10, 20]},
         BATCHES: {"redpaxos": [40, 60], STREAMS: [40, 30]},
     }
-    assert log_table(Outcome({}, rates)).splitlines()[3:] == [
-        f"| {BATCHES} | the baseline's single proposals | 50 | 15 | 3.50 | 3.00 to 4.00 |",
+    assert log_table(Outcome({}, rates)).splitlines()[2:] == [
+        f"| {SINGLES} | baseline | 25 | 15 | 1.75 | 1.50 to 2.00 |",
         f"| {BATCHES} | Redis Streams | 50 | 35 | 1.50 | 1.00 to 2.00 |",
     ]
 
@@ -49,14 +74,15 @@ def test_batches_are_compared_with_the_single_proposals_of_the_baseline_in_the_s
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_short_run_compares_every_load_with_release_6(tmp_path, monkeypatch):
+def test_a_short_run_compares_every_load_with_release_7(tmp_path, monkeypatch):
     monkeypatch.setattr("os.environ", os.environ.copy())
-    short = ["--rounds", "1", "--seconds", "0.1", "--entries", "2000"]
+    short = ["--rounds", "1", "--seconds", "0.1", "--entries", "2000", "--ids", "2000"]
 
     ran = CliRunner().invoke(main, ["log", *short, "--json", str(tmp_path / "run.json"), "--data-dir", str(tmp_path)])
 
     assert ran.exit_code == 0, ran.output
     outcome = json.loads((tmp_path / "run.json").read_text())
-    assert "release 6" in outcome["conditions"][BASELINE]
-    assert list(outcome["rates"]) == [SINGLES, BATCHES, READS]
+    assert "release 7" in outcome["conditions"][BASELINE]
+    assert list(outcome["rates"]) == [SINGLES, BATCHES, IN_STREAMS, LETTERS, DOCUMENTS, READS]
+    assert FILLED in outcome["rates"][SINGLES]
     assert all(rate > 0 for rates in outcome["rates"].values() for (rate,) in rates.values())
