@@ -1,6 +1,7 @@
 """Shared fixtures, and the skipping of tests whose requirements the machine lacks."""
 
 import gc
+import logging
 import os
 import resource
 import signal
@@ -94,6 +95,28 @@ def _signals_as_before() -> Iterator[None]:
     yield
     for number, handler in before.items():
         signal.signal(number, handler)
+
+
+@pytest.fixture(autouse=True)
+def _interpreter_as_before() -> Iterator[None]:
+    """Restore the settings of the interpreter and the loggers that an in-process command changed."""
+    thresholds, switch_seconds = gc.get_threshold(), sys.getswitchinterval()
+    loggers = map(logging.getLogger, ("redpaxos", "redpaxos.transport", "pykka"))
+    before = [(logger, logger.level, logger.handlers[:], logger.filters[:]) for logger in loggers]
+    yield
+    gc.set_threshold(*thresholds)
+    if sys.getswitchinterval() != switch_seconds:  # Setting it rounds it down.
+        sys.setswitchinterval(switch_seconds)
+    for logger, level, handlers, filters in before:
+        logger.setLevel(level)
+        logger.handlers, logger.filters = handlers, filters
+
+
+@pytest.fixture
+def caplog(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
+    """Collect the garbage of earlier tests first, because a task or a producer may log when it is freed."""
+    gc.collect()
+    return caplog
 
 
 @pytest.fixture(autouse=True, scope="module")

@@ -26,6 +26,7 @@ from redpaxos.textbook import memory_network
 from redpaxos.transport.base import Deliver, Transport, TransportClosedError, TransportError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
+from tests.logs import records_of
 from tests.servers import RedisServer
 from tests.stores import admitted
 from tests.transport.inbox import Inbox, wait_until
@@ -106,9 +107,16 @@ def soon_outranks(monkeypatch):
     monkeypatch.setattr("redpaxos.paxos.election.transferee._INITIAL_HEARTBEATS", 1)
 
 
-def open_threads() -> set[str]:
-    """Return the names of the threads that nodes have started."""
-    return {thread.name for thread in threading.enumerate() if "redpaxos" in thread.name or "Actor" in thread.name}
+@pytest.fixture
+def open_threads() -> Callable[[], set[str]]:
+    """Return a function that names the running threads that nodes have started during this test."""
+    earlier = set(threading.enumerate())
+
+    def names() -> set[str]:
+        started = set(threading.enumerate()) - earlier
+        return {thread.name for thread in started if "redpaxos" in thread.name or "Actor" in thread.name}
+
+    return names
 
 
 def test_a_store_is_rejected_if_the_members_differ_from_those_at_its_admission(cluster: Cluster) -> None:
@@ -170,7 +178,9 @@ def test_garbage_on_every_channel_does_no_harm(cluster: Cluster) -> None:
     assert cluster.propose("still here")["value"] == "still here"
 
 
-def test_a_node_stops_without_delay_and_closes_its_stores(cluster: Cluster, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_node_stops_without_delay_and_closes_its_stores(
+    cluster: Cluster, open_threads: Callable[[], set[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr("redpaxos.node.incarnation._STOP_SECONDS", DEADLINE_SECONDS)
     stores: list[MemoryStorage] = []
 
@@ -211,7 +221,9 @@ def failing(after: Callable[[Sequence[Record]], bool]) -> MakeStorage:
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
-def test_a_node_whose_disk_fails_stops_completely_and_says_why(cluster: Cluster) -> None:
+def test_a_node_whose_disk_fails_stops_completely_and_says_why(
+    cluster: Cluster, open_threads: Callable[[], set[str]]
+) -> None:
     node = cluster.start(
         "n1", ("n1",), failing(lambda records: any(isinstance(record, RoundUsed) for record in records))
     )
@@ -221,7 +233,9 @@ def test_a_node_whose_disk_fails_stops_completely_and_says_why(cluster: Cluster)
 
 
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
-def test_an_actor_that_fails_before_another_has_started_stops_both(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_actor_that_fails_before_another_has_started_stops_both(
+    open_threads: Callable[[], set[str]], monkeypatch: pytest.MonkeyPatch
+) -> None:
     stores = failing(lambda records: PeerStore(ADMITTED, "acceptor") in records)
     given = {"random": None, "machines": STANDARD_MACHINES, "membership": None, "former": None}
     node = Incarnation(NodeConfig("n1", "demo", ("n1",)), MemoryTransport(MemoryHub()), stores, **given)
@@ -239,7 +253,7 @@ def test_an_actor_that_fails_before_another_has_started_stops_both(monkeypatch: 
     wait_until(lambda: not open_threads(), "the node's threads end")
 
 
-def test_a_node_whose_second_actor_cannot_start_leaves_no_acceptor_behind(monkeypatch):
+def test_a_node_whose_second_actor_cannot_start_leaves_no_acceptor_behind(open_threads, monkeypatch):
     def refuse(actor, wiring):
         raise RuntimeError("can't start new thread")
 
@@ -269,7 +283,7 @@ def test_an_actor_whose_start_is_aborted_ignores_its_mailbox(monkeypatch, caplog
     node.start()
     assert aborted.wait(DEADLINE_SECONDS)
     node.stop()
-    assert [record for record in caplog.records if record.levelname == "ERROR"] == []
+    assert [record for record in records_of(caplog, "redpaxos", "pykka") if record.levelname == "ERROR"] == []
 
 
 def test_a_node_stops_while_its_restart_waits_for_a_stalled_disk(cluster, monkeypatch):

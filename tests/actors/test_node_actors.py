@@ -19,11 +19,12 @@ def make_node(network):
 def test_the_actors_answer_and_only_the_node_stops_them():
     node = make_node(memory_network())
     assert node.actors == {}
+    registered = set(pykka.ActorRegistry.get_all())
     with node:
         assert list(node.actors) == ["acceptor", "proposer"]
         acceptor = node.actors["acceptor"]
         proxy = acceptor.proxy()
-        assert pykka.ActorRegistry.get_all() == []
+        assert set(pykka.ActorRegistry.get_all()) <= registered
         acceptor.tell("serve")
         assert (acceptor.stop(), acceptor.stop(block=False).get()) == (False, False)
         for refused in (proxy.stop(), proxy.on_stop(), acceptor.ask("serve", block=False)):

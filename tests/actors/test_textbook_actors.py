@@ -45,11 +45,12 @@ THREE = [1, 2, 3]
 
 @pytest.fixture(autouse=True)
 def stop_all_leaves_no_thread():
+    pykka.ActorRegistry.stop_all()  # The tests compare the whole registry, where another file may have left an actor.
     before = set(threading.enumerate())
     yield
     pykka.ActorRegistry.stop_all()
     assert pykka.ActorRegistry.get_all() == []
-    wait_until(lambda: set(threading.enumerate()) <= before, "all threads have ended", 5)
+    wait_until(lambda: set(threading.enumerate()) <= before, "all threads have ended", SECONDS)
 
 
 @pytest.fixture

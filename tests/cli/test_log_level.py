@@ -27,8 +27,9 @@ def logs_each_level():
 @pytest.fixture
 def logged_levels(redpaxos, monkeypatch):
     monkeypatch.setitem(cli.commands, "logs", logs_each_level)
+    # While the command runs, its handler also prints what other threads of this process log.
     return lambda *flags, **options: [
-        line.split()[2] for line in redpaxos("logs", *flags, **options).stderr.splitlines()
+        line.split()[2] for line in redpaxos("logs", *flags, **options).stderr.splitlines() if "line at" in line
     ]
 
 

@@ -200,4 +200,4 @@ def test_the_node_that_has_learned_the_most_warns_from_80_percent(state_bytes, q
 @pytest.mark.parametrize(("days", "count"), [(0, 0), (0.0001, 1), (1 / 24, 0)])
 def test_a_node_warns_if_it_keeps_ids_for_less_than_an_hour(start, caplog, days, count):
     start(f"ids{count}", duplicate_window_days=days)
-    assert caplog.text.count("duplicate_window_days") == count
+    assert caplog.text.count("duplicate_window_days or its alias") == count

@@ -15,6 +15,7 @@ from redpaxos.config import read_config
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Codec, Envelope
 from tests.cli.conftest import Redpaxos, said
+from tests.logs import own_messages
 
 ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-32"]
 LINE_ENDS = ["", "\n", "\r\n"]
@@ -219,7 +220,7 @@ def test_a_store_that_release_1_put_into_a_directory_named_tilde_stays_in_use(
     Path(file).parent.mkdir(parents=True)
     Path(file).touch()
     assert FilePath().convert("~/data/n1", None, None) == "~/data/n1"
-    assert caplog.messages == [
+    assert own_messages(caplog) == [
         f"{os.getcwd()}/~/data/n1 exists and stays in use; to use {home}/data/n1, stop the node and move it there"
     ]
 
@@ -254,7 +255,7 @@ def test_a_byte_order_mark_in_a_secret_file_is_reported_without_the_secret(
     for encoding in ("utf-8-sig", "utf-16"):
         file.write_bytes("hidden".encode(encoding))
         _read_secret(str(file), "--secret-file")
-        assert caplog.messages == [
+        assert own_messages(caplog) == [
             (
                 f"{file} begins with a byte order mark, which is a part of the secret: "
                 "every node and client needs the same file"

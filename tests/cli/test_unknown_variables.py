@@ -10,6 +10,7 @@ from redpaxos.cli import cli
 from redpaxos.cli.variables import command_variables
 from redpaxos.client.shared import client_of
 from redpaxos.config import ConfigFile
+from tests.logs import messages_from
 
 WARNING = "unknown environment variable REDPAXOS_SECRET is ignored; did you mean REDPAXOS_SECRET_FILE?"
 
@@ -40,7 +41,7 @@ def test_a_program_is_warned_once_even_if_it_cannot_start(enter, monkeypatch, ca
     for _ in range(2):
         with pytest.raises(AddressError):
             enter()
-    assert caplog.messages == [WARNING]
+    assert messages_from(caplog, "variables") == [WARNING]
 
 
 def test_the_command_line_warns_of_any_name_and_the_library_does_not_repeat_it(redpaxos, monkeypatch, caplog):
@@ -55,14 +56,14 @@ def test_the_command_line_warns_of_any_name_and_the_library_does_not_repeat_it(r
         assert expected in result.stderr
     assert "hunter2" not in result.output
     variables.warn_of_unknown_variables()
-    assert caplog.messages == []
+    assert messages_from(caplog, "variables") == []
 
 
 def test_a_program_is_not_warned_of_the_variables_of_commands(monkeypatch, caplog):
     for name in set(command_variables(cli)) - {"VERSION"}:
         monkeypatch.setenv(f"REDPAXOS_{name}", "1")
     variables.warn_of_unknown_variables()
-    assert caplog.messages == []
+    assert messages_from(caplog, "variables") == []
 
 
 def test_the_known_variables_are_the_keys_of_the_file():

@@ -7,7 +7,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence, Sized
 from functools import partial
 from pathlib import Path
 from typing import Protocol
@@ -207,11 +207,13 @@ class Cluster:
 
 
 def eventually(act: Callable[[], object], deadline_seconds: float = DEADLINE_SECONDS) -> float:
-    """Repeat the call until it neither fails nor returns False. Return the seconds that this took."""
+    """Repeat the call until it neither fails nor returns False or something empty. Return the seconds that it took."""
     started = time.monotonic()
     while True:
         try:
-            assert act() is not False
+            result = act()
+            assert result is not False
+            assert not isinstance(result, Sized) or len(result) > 0
         except (RedpaxosError, AssertionError):
             if time.monotonic() - started > deadline_seconds:
                 raise

@@ -16,6 +16,7 @@ from celery.schedules import crontab, schedule
 from redpaxos.celery import Scheduler
 from redpaxos.client import Client
 from redpaxos.paxos.machines.kv.messages import SetQuota
+from tests.logs import records_of
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 
@@ -124,7 +125,8 @@ def test_a_task_that_cannot_be_loaded_computed_or_sent_is_logged_once_and_stops_
     shop.conf.beat_schedule["misspelt"] = {"task": "send", "shedule": NOON}
     running = Scheduler(shop)
     assert shop.beat("2026-06-01 12:00", running) == shop.beat("2026-06-02 12:00", running) == ["noon"]
-    logged = sorted(record.getMessage().split()[1] for record in caplog.records if record.levelname == "ERROR")
+    records = records_of(caplog, "redpaxos.celery")
+    logged = sorted(record.getMessage().split()[1] for record in records if record.levelname == "ERROR")
     assert logged == ["arguments", "february", "misspelt", "none", "text"]
 
 
@@ -231,5 +233,5 @@ def test_tasks_are_sent_above_the_quota_through_restarts_and_deployments(
     redpaxos_cluster.kv.call(SetQuota(1), 30)
     shop.deploy({"noon": NOON, "moved": crontab(hour=13, minute=0), "new": crontab(hour=14, minute=0)})
     assert shop.beat("2026-06-01 12:00:00.5") == ["noon"]
-    assert caplog.text.count("the cluster is full") == 1
+    assert caplog.text.count("the cluster is full: schedules keep running") == 1
     assert [shop.beat(f"2026-06-01 {hour}:00") for hour in (13, 14, 15)] == [["moved"], ["new"], []]

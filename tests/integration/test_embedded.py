@@ -301,8 +301,11 @@ def test_a_node_changes_no_setting_of_its_process_and_leaves_nothing_behind(opti
             for logger in map(logging.getLogger, ("", "redpaxos", "pykka"))
         ]
         signals = list(map(signal.getsignal, signal.valid_signals()))
-        return gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval(), sys.path[:], mask, loggers, signals
+        # The exact number of frozen objects is no setting: it falls whenever one of them is freed.
+        collector = gc.isenabled(), gc.get_threshold(), gc.get_freeze_count() > 0
+        return collector, sys.getswitchinterval(), sys.path[:], mask, loggers, signals
 
+    unfrozen = []
     before, threads = settings(), set(threading.enumerate())
     with (
         redpaxos.serve("n1", **options, http=f"127.0.0.1:{free_port()}", machines={"sum": Sum}) as node,
@@ -310,6 +313,7 @@ def test_a_node_changes_no_setting_of_its_process_and_leaves_nothing_behind(opti
     ):
         client.kv.put("key", "value")
         assert settings() == before
+        assert any(each is unfrozen for each in gc.get_objects()), "gc.freeze() was called"
     eventually(lambda: set(threading.enumerate()) <= threads)
 
 

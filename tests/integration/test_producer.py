@@ -151,14 +151,14 @@ def test_an_earlier_failure_that_nobody_has_seen_is_logged_once(
     client: Client, caplog: pytest.LogCaptureFixture, is_dropped: bool
 ) -> None:
     producer = client.producer(if_last_revision=7)
+    expected = f"values from number 1 on may be lost: its id is {producer.id!r}; conflict"
     wait([producer.send(1)])
     if is_dropped:
         del producer
         gc.collect()
-        eventually(lambda: "may be lost" in caplog.text)
+        eventually(lambda: expected in caplog.text)
     client.close()
-    assert caplog.text.count("values from number 1 on may be lost") == 1
-    assert "conflict" in caplog.text
+    assert caplog.text.count(expected) == 1
 
 
 def test_a_failure_that_was_raised_is_not_logged(client: Client, caplog: pytest.LogCaptureFixture) -> None:
@@ -167,7 +167,7 @@ def test_a_failure_that_was_raised_is_not_logged(client: Client, caplog: pytest.
     with pytest.raises(ConflictError):
         producer.flush()
     client.close()
-    assert "producer" not in caplog.text
+    assert producer.id not in caplog.text
 
 
 def test_a_decision_says_whether_it_is_a_repeat_and_is_otherwise_the_same(client: Client) -> None:

@@ -17,6 +17,7 @@ from django.db.models import QuerySet
 from django.test import override_settings
 
 from redpaxos.celery import DatabaseScheduler
+from tests.logs import records_of
 
 
 class Crash(BaseException):
@@ -324,7 +325,8 @@ def test_a_row_that_cannot_be_read_stops_no_other(beat, add, models, caplog):
 
 def errors_of(caplog):
     """Return the names of the tasks that the logged errors are about."""
-    return sorted(record.getMessage().split()[1] for record in caplog.records if record.levelname == "ERROR")
+    records = records_of(caplog, "redpaxos.celery")
+    return sorted(record.getMessage().split()[1] for record in records if record.levelname == "ERROR")
 
 
 def test_a_row_that_cannot_be_loaded_computed_or_sent_is_logged_once_and_stops_no_other(shop, add, models, caplog):
@@ -481,4 +483,4 @@ def test_rows_are_sent_above_the_quota_while_others_are_added(beat, add, exceed_
     exceed_quota()
     add("new", at="13:00")
     assert [beat(time) for time in ("12:00", "12:30", "13:00", "13:30")] == [["noon"], [], ["new"], []]
-    assert "the cluster is full" in caplog.text
+    assert "the cluster is full: schedules keep running" in caplog.text

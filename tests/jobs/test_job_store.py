@@ -587,7 +587,7 @@ def test_a_rare_job_is_reserved_once_above_the_quota(start, client, now, exceed_
         assert reserved(other, due) == {}
         for expired in ("receipt", "last"):
             assert client.kv.delete_prefix(f"apscheduler/default/{expired}/")
-    assert caplog.text.count("the cluster is full") == 1
+    assert caplog.text.count("the cluster is full: schedules keep running") == 1
 
 
 def test_a_deployment_starts_above_the_quota_but_later_jobs_are_rejected(start, client, now, exceed_quota):

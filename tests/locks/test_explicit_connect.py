@@ -10,6 +10,7 @@ import redpaxos
 import redpaxos.asyncio
 from redpaxos.client.environment import Target
 from redpaxos.client.explicit import _ARGUMENTS, _warn_once
+from tests.logs import own_messages
 
 ID = "0123456789abcdef"
 URL = "redis://127.0.0.1:7001"
@@ -38,7 +39,7 @@ def test_the_id_applies_however_the_server_is_written(configure, caplog):
     configure()
     for server in (URL, "valkey://user:word@127.0.0.1:7001/3", [OTHER_URL, URL], redis.Redis.from_url(URL)):
         assert redpaxos.connect(server, cluster="shop").cluster_id == ID
-    assert caplog.messages == []
+    assert own_messages(caplog) == []
 
 
 def test_an_argument_overrides_its_option_without_a_warning(configure, caplog):
@@ -47,13 +48,13 @@ def test_an_argument_overrides_its_option_without_a_warning(configure, caplog):
         redpaxos.connect(URL, cluster="shop", cluster_id="", secret=b"", credentials_file="", timeout=5).cluster_id
         == ""
     )
-    assert caplog.messages == []
+    assert own_messages(caplog) == []
 
 
 def test_another_cluster_gets_no_option_and_no_warning(configure, caplog):
     configure(secret_file="key", credentials_file="login", timeout=3)
     assert redpaxos.connect(URL, cluster="bank") == (URL, "bank", b"", 10, "")
-    assert caplog.messages == []
+    assert own_messages(caplog) == []
 
 
 @pytest.mark.parametrize("changes", [{"redis": OTHER_URL}, {"redis": "no url"}, {"redis": ""}, {"cluster": ""}])
@@ -61,7 +62,7 @@ def test_an_id_that_may_be_of_another_cluster_is_ignored_with_one_warning(config
     configure(**changes)
     assert redpaxos.connect(URL, cluster="shop").cluster_id == ""
     assert redpaxos.connect(transport=object(), cluster="shop").cluster_id == ""
-    (warning,) = caplog.messages
+    (warning,) = own_messages(caplog)
     assert "REDPAXOS_CLUSTER_ID" in warning
 
 
@@ -86,7 +87,7 @@ def test_secret_files_may_be_arguments(configure, caplog, tmp_path):
     files = {"secret_file": tmp_path / "a", "second_secret_file": str(tmp_path / "b")}
     assert redpaxos.connect(URL, cluster="shop", **files).secret == (b"first", b"second")
     assert redpaxos.connect(**files).secret == (b"first", b"second")
-    assert caplog.messages == []
+    assert own_messages(caplog) == []
     with pytest.raises(redpaxos.AddressError, match=r"^secret_file must be a path, found bytes$"):
         redpaxos.connect(secret_file=b"hunter2")
 

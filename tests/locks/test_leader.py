@@ -12,6 +12,7 @@ from redpaxos import RejectedError
 from redpaxos.client import Client, thread_of
 from redpaxos.transport.memory import MemoryTransport
 from tests.integration.cluster import eventually
+from tests.logs import own_records, records_of
 
 TTL = 0.9
 
@@ -109,7 +110,8 @@ def test_work_that_fails_is_logged_and_run_again_and_work_that_returns_ends_the_
     leader = cluster.lead("job", works.immediate("a", ZeroDivisionError()), ttl=TTL)
     assert leader.wait(60)
     assert works.next(2) == ["a begins", "a begins"]
-    assert [record.exc_info[0] for record in caplog.records if record.exc_info] == [ZeroDivisionError]
+    records = records_of(caplog, "redpaxos.locks", "asyncio")
+    assert [record.exc_info[0] for record in records if record.exc_info] == [ZeroDivisionError]
     assert not cluster.lock("job").locked()
 
 
@@ -173,7 +175,9 @@ def test_a_program_that_ends_without_stopping_its_leader_cancels_the_work_and_re
         term = asyncio.run(main())
         eventually(lambda: not client.lock("left").locked())
     assert term.stop.is_set()
-    assert caplog.messages == []
+    # The node that this file's tests share may log too, for example after a stall.
+    of_client = [record for record in records_of(caplog, "redpaxos") if record.threadName == "redpaxos-client"]
+    assert of_client + own_records(caplog) + records_of(caplog, "redpaxos.locks", "asyncio") == []
 
 
 class Timeout(BaseException):

@@ -7,6 +7,7 @@ import pytest
 
 from redpaxos import LockLostError, LockTimeoutError, NotDoneError, OutcomeUnknownError, RejectedError
 from tests.integration.cluster import eventually
+from tests.logs import records_of
 
 
 @pytest.mark.parametrize(
@@ -89,11 +90,11 @@ def test_a_timeout_without_a_wait_keeps_its_meaning_and_is_explained_once(cluste
     for options in ({"wait": 9, "timeout": 60}, {"blocking": False, "timeout": 60}, {}):
         assert lock.acquire(**options)
         lock.release()
-    assert caplog.messages == []
+    assert records_of(caplog, "redpaxos.locks") == []
     for name in ("a", "b"):
         assert cluster.lock(name).acquire(timeout=60)
-    (line,) = caplog.messages
-    assert line.endswith("not the wait for lock 'a': to give up, pass wait=60")
+    (record,) = records_of(caplog, "redpaxos.locks")
+    assert record.getMessage().endswith("not the wait for lock 'a': to give up, pass wait=60")
 
 
 def test_a_reentrant_lock_is_held_until_the_outermost_release(cluster):

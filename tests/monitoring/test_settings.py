@@ -9,6 +9,7 @@ from redpaxos.admin.health import Health
 from redpaxos.admin.report import read_reports
 from redpaxos.node.monitor import Monitor
 from redpaxos.paxos.settings import SHARED_SETTINGS, Settings, shared_values
+from tests.logs import own_records
 from tests.monitoring.reports import answer
 
 
@@ -57,4 +58,4 @@ def test_a_node_logs_when_its_settings_begin_and_cease_to_differ(caplog):
         answers[1:] = [node(name, retention_entries=limit) for name in ("n2", "n3")]
         monitor.look_at_others()
         monitor.log_warnings()
-    assert [record.event for record in caplog.records] == ["settings_differ", "warning_ended"]
+    assert [record.event for record in own_records(caplog)] == ["settings_differ", "warning_ended"]

@@ -13,6 +13,7 @@ from redpaxos.admin.overview import Observer
 from redpaxos.cli.logs import FoldingHandler, JsonLines
 from redpaxos.locks import Claim
 from redpaxos.node.monitor import Monitor
+from tests.logs import own_records
 from tests.monitoring.reports import answer, answers
 
 
@@ -53,7 +54,7 @@ def test_a_warning_is_logged_when_it_begins_and_when_it_ends(caplog):
     for free_bytes in (5 * 10**9, 2 * 10**6, 10**6, 5 * 10**9, 5 * 10**9):
         report["disk_free_bytes"] = free_bytes
         monitor.log_warnings()
-    assert [record.event for record in caplog.records if record.module == "monitor"] == ["disk_low", "warning_ended"]
+    assert [record.event for record in own_records(caplog)] == ["disk_low", "warning_ended"]
 
 
 @pytest.mark.parametrize(
@@ -85,7 +86,7 @@ def test_a_member_without_an_acceptor_is_logged_once(caplog):
     monitor = Monitor("n1", "test", lambda: client)
     for _ in range(2):
         monitor.look_at_others()
-    assert [(record.event, "none on n3" in record.message) for record in caplog.records] == [("no_acceptor", True)]
+    assert [(record.event, "none on n3" in record.message) for record in own_records(caplog)] == [("no_acceptor", True)]
 
 
 def wide_looks_after(nodes):

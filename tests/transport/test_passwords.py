@@ -7,6 +7,7 @@ from redpaxos.transport import passwords
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.redis.urls import find_addresses
+from tests.logs import messages_from
 
 
 @pytest.fixture(autouse=True)
@@ -29,7 +30,7 @@ def login_in(file):
 def test_a_login_is_the_same_in_every_encoding(file, encoding, mark, line_end, caplog):
     file.write_bytes(f"{mark}app{line_end}größe{line_end}  {line_end}".encode(encoding))
     assert login_in(file).get().words == (b"app", "größe".encode())
-    assert caplog.messages == []
+    assert messages_from(caplog, "passwords") == []
 
 
 @pytest.mark.parametrize("password", [b"\x91\x00\xf3\x17\xa0\x88", b"a\x00b", "größe".encode("latin-1")])
@@ -56,7 +57,7 @@ def test_a_space_around_a_password_or_secret_stays_and_gets_one_warning(file, pl
         "secret": lambda: secret_in({"secret": word.encode()}),
     }[place]
     assert [read(), read()] == [word.encode()] * 2
-    (warning,) = caplog.messages
+    (warning,) = messages_from(caplog, "passwords")
     assert "begins or ends with a space" in warning
     assert "hush" not in warning.replace(str(file), "")
 
@@ -66,7 +67,7 @@ def test_tokens_that_all_end_with_a_space_get_one_warning(file, caplog):
     for token in ("one ", "two "):
         file.write_text(token)
         login.get(refused=login.get())
-    assert len(caplog.messages) == 1
+    assert len(messages_from(caplog, "passwords")) == 1
 
 
 def test_a_secret_in_utf_16_without_a_bom_keeps_its_bytes_and_gets_a_warning(file, caplog):

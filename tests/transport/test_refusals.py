@@ -46,15 +46,15 @@ def test_the_error_says_why_a_server_rejects_every_client(connect, reply, reason
 
 def test_a_wrong_password_is_logged_once_and_tried_until_it_is_right(server, connect, caplog):
     server.cli("ACL", "SETUSER", "node", "on", ">right", "allcommands", "allchannels")
-    inbox, transport = Inbox(), connect(server.url.replace("://", "://node:wrong@"))
+    inbox, transport = Inbox(), connect(server.url.replace("://", "://node:S3cret@"))
     transport.subscribe("x", inbox.deliver)
     with pytest.raises(TransportDownError, match="invalid username-password pair"):
         transport.publish("x", b"")
     wait_until(lambda: server.cli("INFO", "errorstats")["errorstat_WRONGPASS"]["count"] > 3, "it tries again")
-    server.cli("ACL", "SETUSER", "node", ">wrong")
+    server.cli("ACL", "SETUSER", "node", ">S3cret")
     publish_until_received(transport, "x", inbox)
     assert caplog.text.count("invalid username-password pair") == 1
-    assert "wrong" not in caplog.text
+    assert "S3cret" not in caplog.text
 
 
 def test_a_subscription_that_the_acl_refuses_is_an_error_and_harms_no_other(server, connect):
@@ -152,7 +152,7 @@ def test_no_error_repeats_the_password_that_a_server_repeats(connect, caplog):
 def test_a_read_only_replica_is_named_in_one_line(server, connect, caplog):
     with RedisServer("--replicaof", "127.0.0.1", str(server.port)) as replica:
         connect(server.url)
-        assert "replica" not in caplog.text
+        assert "read-only replica" not in caplog.text
         connect(replica.url)
         assert caplog.text.count(f"127.0.0.1:{replica.port} is a read-only replica") == 1
 
