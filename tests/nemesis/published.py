@@ -41,24 +41,30 @@ class Publisher:
         pipeline.execute()
         self.unanswered.update(ids)
 
-    def wait(self, left_count=0):
+    def wait(self, left_count=0, unless=lambda: False):
         """Wait until at most this many ids are unanswered, and retry them after each silence."""
         deadline = time.monotonic() + 60
-        while len(self.unanswered) > left_count:
+        while len(self.unanswered) > left_count and not unless():
             assert time.monotonic() < deadline, f"{len(self.unanswered)} ids got no answer"
-            message = self.subscription.get_message(timeout=0.3)
-            if message is None:
+            if not self.receive(0.3):
                 self.publish(sorted(self.unanswered))
-            elif message["type"] == "message":
-                entry = json.loads(message["data"])
-                if "stream" in entry:
-                    continue
-                assert entry["value"] == entry["id"], entry
-                assert self.revisions.setdefault(entry["id"], entry["revision"]) == entry["revision"], entry
-                self.unanswered.discard(entry["id"])
+
+    def receive(self, timeout_seconds):
+        """Take the next message, and return whether there was one."""
+        message = self.subscription.get_message(timeout=timeout_seconds)
+        if message is not None and message["type"] == "message":
+            self._take(json.loads(message["data"]))
+        return message is not None
+
+    def _take(self, entry):
+        if "stream" in entry:
+            return
+        assert entry["value"] == entry["id"], entry
+        assert self.revisions.setdefault(entry["id"], entry["revision"]) == entry["revision"], entry
+        self.unanswered.discard(entry["id"])
 
 
-def check_logs(client, revisions, streams, first_revision):
+def check_logs(client, revisions, streams, first_revision, nodes=MEMBERS):
     """Require that the revisions have no gap or duplicate, and that every node has exactly these entries."""
     entries = [(revision, each) for each, revision in revisions.items()]
     entries += [(revision, value) for revision, (_, _, value, _) in streams.entries.items()]
@@ -68,7 +74,7 @@ def check_logs(client, revisions, streams, first_revision):
     def has_log(node):
         return [(entry.revision, entry.value) for entry in client.log(first_revision, node=node)] == expected
 
-    for node in MEMBERS:
+    for node in nodes:
         eventually(partial(has_log, node), 60)
         streams.check_node(client, node, first_revision)
 

@@ -73,16 +73,20 @@ class StreamPublisher:
         pipeline.execute()
         self.unanswered.update(ids)
 
-    def wait(self):
+    def wait(self, unless=lambda: False):
         """Wait until every request has a final answer, and retry after each silence."""
         deadline = time.monotonic() + 60
-        while self.unanswered:
+        while self.unanswered and not unless():
             assert time.monotonic() < deadline, f"{len(self.unanswered)} appends got no answer"
-            message = self.subscription.get_message(timeout=0.3)
-            if message is None:
+            if not self.receive(0.3):
                 self.publish(sorted(self.unanswered))
-            elif message["type"] == "message":
-                self._take(json.loads(message["data"]))
+
+    def receive(self, timeout_seconds):
+        """Take the next message, and return whether there was one."""
+        message = self.subscription.get_message(timeout=timeout_seconds)
+        if message is not None and message["type"] == "message":
+            self._take(json.loads(message["data"]))
+        return message is not None
 
     def _take(self, answer):
         if answer.get("reason", "").startswith("unknown:"):

@@ -123,6 +123,7 @@ ENGINES = (
     _nemesis("network", 6),
     _nemesis("kills", 200),
     _in_parts("published", "kills under publishers that repeat ids and use streams", 100, "tests.nemesis.published"),
+    _in_parts("power", "power failures of whole clusters of real processes", 120, "tests.power"),
     _nemesis("crowd", 120_000),
     _nemesis("soak", 10),
     # A shorter run cannot judge object counts. This one detects a leak of two objects per round, `--large` of one.
@@ -176,6 +177,7 @@ LARGE_COUNTS = {
     "redis": 100,
     "network": 20,
     "kills": 2_000,
+    "power": 2_000,
     "crowd": 10_000_000,
     "soak": 120,
     "lasting": 60,

@@ -1,0 +1,30 @@
+"""Cut the power of whole clusters of real processes, and check that every acknowledged entry survives in order.
+
+Run it as `python -m tests.power [FAILURES [FILE [SEED]]]`. It needs 64-bit Linux with glibc, and a C compiler. The seed
+determines the load and the damage, but not the timing of the processes.
+"""
+
+import sys
+from argparse import ArgumentParser
+from functools import partial
+from itertools import cycle, product
+
+from tests.needs import is_there
+from tests.parts import parse_arguments, spans, work_off
+from tests.power.failures import LAYOUTS, control, part
+
+FAILURES_PER_CLUSTER = 10
+
+if __name__ == "__main__":
+    arguments = parse_arguments(ArgumentParser(description=__doc__), 120)
+    if not (is_there("Linux") and is_there("cc")):
+        sys.exit("power failures need Linux, and a C compiler named cc on the PATH")
+    parts = {f"control, {layout}": partial(control, arguments.seed, layout, "journal") for layout in LAYOUTS}
+    kinds = cycle(product(("journal", "sqlite"), LAYOUTS))
+    for (seed, end), (storage, layout) in zip(
+        spans(arguments.count, FAILURES_PER_CLUSTER, arguments.seed), kinds, strict=False
+    ):
+        parts[f"seed {seed}, {layout}, {storage}, {end - seed} failures"] = partial(
+            part, seed, layout, storage, end - seed
+        )
+    sys.exit(bool(work_off(parts, arguments.kept, in_turn=True)))
