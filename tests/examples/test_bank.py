@@ -41,8 +41,8 @@ def test_the_accounts_outlive_a_killed_process(redis_server, tmp_path):
         with redpaxos.connect(redis_server.unix_url, cluster="bank") as cluster:
             eventually(
                 lambda: (
-                    cluster.cluster_id
-                    and len({report["node"] for report in cluster.status() if report.get("admitted")}) == 3
+                    len({report["node"] for report in cluster.status() if report.get("admitted")}) == 3
+                    and cluster.cluster_id
                 )
             )
         assert typed(three, "transfer ann bob 71") == "overdrawn"
