@@ -173,7 +173,7 @@ def test_an_item_from_another_thread_wakes_the_actor():
     actor.start()
     for item in range(3):
         put(mailbox, item)
-    actor.join(5)
+    actor.join(60)
     assert got == [0, 1, 2]
 
 

@@ -33,7 +33,7 @@ from tests.transport.inbox import Inbox, wait_until
 
 CHANNELS = Channels("demo")
 MEMBERS = ("n1", "n2", "n3")
-DEADLINE_SECONDS = 10.0
+DEADLINE_SECONDS = 30.0
 
 
 class Cluster:

@@ -42,7 +42,8 @@ LAST_VERSIONS = {"closed": 3, "fee": 3, "quiet": 1, "ann": 6, "bob": 5}
 @contextmanager
 def running(redis_server, directory, members=("n1",), **settings):
     with Cluster(redis_server, directory, members, directory.name) as cluster, cluster.client() as client:
-        cluster.configure(**settings)
+        # After a failover, answer_to() would repeat a request without an id, which could then be appended twice.
+        cluster.configure(election_timeout_seconds=10, **settings)
         cluster.start()
         cluster.leader(client)
         yield cluster, client

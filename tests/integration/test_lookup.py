@@ -13,7 +13,8 @@ from redpaxos.testing import LocalCluster
 
 @pytest.fixture
 def nodes():
-    with LocalCluster(transport="memory") as cluster:
+    """Return nodes that keep their leader through a stall, because a published lookup may be lost in an election."""
+    with LocalCluster(transport="memory", settings={"election_timeout_seconds": 10}) as cluster:
         yield cluster
 
 

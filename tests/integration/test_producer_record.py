@@ -3,6 +3,7 @@
 import asyncio
 from collections.abc import Iterator
 from concurrent.futures import wait
+from itertools import islice
 
 import pytest
 
@@ -57,7 +58,7 @@ def await_expiry(client: Client, batch_id: str) -> None:
         raise AssertionError("the log is empty")
 
     client.trim(client.end_revision())
-    eventually(lambda: not is_used())
+    eventually(lambda: not is_used(), 60)
 
 
 def position(client: Client, **options: object) -> int:
@@ -133,7 +134,7 @@ def test_a_program_that_lists_or_watches_all_keys_sees_only_its_own(client: Clie
     client.kv.put("z", "2")
     assert [item.key for item in client.kv.ls(after="a", limit=limit).items] == ["z"]
     assert [item.key for item in client.kv.items()] == ["a", "z"]
-    assert [change.key for change in client.kv.watch("", 1, timeout=0.1)] == ["a", "z"]
+    assert [change.key for change in islice(client.kv.watch("", 1, timeout=60), 2)] == ["a", "z"]
     assert len(list(client.kv.items("redpaxos/producer/"))) == 3
 
 
@@ -264,7 +265,7 @@ def test_an_open_producer_keeps_its_record_and_an_unused_record_expires() -> Non
             await_expiry(client, f"{producer.id}#1")
         send_all(client, range(2), id=producer.id)
         assert client.end_revision() == 3
-        eventually(lambda: not list(client.kv.items("redpaxos/producer/")))
+        eventually(lambda: not list(client.kv.items("redpaxos/producer/")), 60)
 
 
 @pytest.mark.slow

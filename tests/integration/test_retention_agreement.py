@@ -22,7 +22,8 @@ def run(cluster, *words):
 
 def start(cluster, *nodes, retention_entries=0, max_cluster_version=None, options=(), **more):
     """Start nodes with a configuration file of their own."""
-    lines = ["[settings]", "election_timeout_seconds = 1", f"retention_entries = {retention_entries}"]
+    # The tests choose the leader, which must stay the leader through a stall.
+    lines = ["[settings]", "election_timeout_seconds = 5", f"retention_entries = {retention_entries}"]
     if max_cluster_version:
         lines.append(f"max_cluster_version = {max_cluster_version}")
     file = cluster.directory / f"{'-'.join(nodes)}.toml"

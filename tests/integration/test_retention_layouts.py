@@ -110,7 +110,8 @@ def test_acceptors_keep_their_votes_while_replicas_are_in_memory(tmp_path: Path,
             for number in range(200):
                 client.propose(number)
             eventually(lambda: "so their disks grow" in warnings_of_status(cluster))
-            assert "p1 runs in memory" in warnings_of_status(cluster)
+            # `status` waits only a second for each node.
+            eventually(lambda: "p1 runs in memory" in warnings_of_status(cluster))
         for node in on_disk:
             cluster.kill(node)
         cluster.start("p2", roles="proposer")

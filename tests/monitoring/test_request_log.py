@@ -32,7 +32,8 @@ def lines(caplog):
 
 @pytest.fixture
 def nodes(lines):
-    with LocalCluster(transport="memory") as cluster:
+    """Return nodes that keep their leader through a stall, because the tests publish each proposal only once."""
+    with LocalCluster(transport="memory", settings={"election_timeout_seconds": 10}) as cluster:
         yield cluster
 
 
@@ -78,13 +79,15 @@ def test_a_client_and_its_node_log_each_request(nodes, lines):
 
 
 @pytest.mark.slow
-def test_a_proposal_without_a_quorum_is_logged_as_waiting_until_it_is_given_up(nodes, lines):
-    leader = nodes.leader()
-    for node in {"n1", "n2", "n3"} - {leader}:
-        nodes.cut_off(node)
-    nodes.publish({"id": "a", "value": SECRET})
-    lines(f"{leader}: request 'a': waiting for ", "s after it arrived")
-    lines(f"{leader}: request 'a': outcome unknown: no quorum")
+def test_a_proposal_without_a_quorum_is_logged_as_waiting_until_it_is_given_up(lines):
+    # With the default election timeout, the leader soon notices that it has lost its quorum.
+    with LocalCluster(transport="memory") as nodes:
+        leader = nodes.leader()
+        for node in {"n1", "n2", "n3"} - {leader}:
+            nodes.cut_off(node)
+        nodes.publish({"id": "a", "value": SECRET})
+        lines(f"{leader}: request 'a': waiting for ", "s after it arrived")
+        lines(f"{leader}: request 'a': outcome unknown: no quorum")
 
 
 def test_a_client_logs_that_it_finds_no_leader(nodes, lines):

@@ -11,6 +11,7 @@ import pytest
 import yaml
 
 import redpaxos
+from tests.integration.cluster import eventually
 from tests.servers import free_port
 from tests.transport.inbox import wait_until
 
@@ -82,7 +83,7 @@ def test_the_roles_become_healthy_choose_a_published_value_and_survive_kills(red
         processes = up(stack)
         redis_server.cli(*publish)
         wait_until(lambda: learner_shows("blue"), "the learner has the value", SECONDS)
-        client.transfer_lead("p1")
+        eventually(lambda: client.transfer_lead("p1"), SECONDS)
         processes["p1"].kill()
         processes["a1"].kill()
         assert client.propose("red").revision == 2

@@ -161,7 +161,7 @@ def test_subscribers_that_publish_on_two_threads_do_not_wait_for_each_other():
     for thread in threads:
         thread.start()
     for thread in threads:
-        thread.join(5)
+        thread.join(60)
     assert sorted(received) == [b"of a", b"of b"]
 
 

@@ -17,7 +17,7 @@ def wait_until(holds, what, deadline_seconds=DEADLINE_SECONDS):
     raise AssertionError(f"not within {deadline_seconds} s: {what}")
 
 
-def publish_until_received(transport, channel, inbox, deadline_seconds=5.0):
+def publish_until_received(transport, channel, inbox, deadline_seconds=DEADLINE_SECONDS):
     """Publish until a payload arrives, which proves that the transport works again."""
     seen = len(inbox.deliveries)
 

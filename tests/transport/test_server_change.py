@@ -29,6 +29,11 @@ def check_often(monkeypatch):
         monkeypatch.setattr(kind, "server_check_seconds", 0.2)
 
 
+def tolerate_stalls(monkeypatch):
+    """Keep the connection if the server stalls, because a reconnect would change what the server counts."""
+    monkeypatch.setattr(heartbeat, "SILENCE_SECONDS", 60.0)
+
+
 class Address:
     """A Unix socket's path that leads to one server, and then to another."""
 
@@ -110,6 +115,7 @@ def test_a_server_that_refuses_info_and_patterns_is_asked_at_most_once_and_still
     connect, monkeypatch, *, user, denied_count
 ):
     check_often(monkeypatch)
+    tolerate_stalls(monkeypatch)
     monkeypatch.setattr(contact, "_warned", {})
     with RedisServer() as server, redis.Redis.from_url(server.unix_url, single_connection_client=True) as admin:
         admin.execute_command("ACL", "SETUSER", "admin", "on", ">pw", "+@all")
@@ -126,6 +132,7 @@ def test_a_server_that_refuses_info_and_patterns_is_asked_at_most_once_and_still
 @pytest.mark.parametrize("is_in_file", [False, True])
 def test_a_named_user_asks_for_the_capacity_after_one_rejected_connection(connect, monkeypatch, tmp_path, is_in_file):
     check_often(monkeypatch)
+    tolerate_stalls(monkeypatch)
     with RedisServer() as server, redis.Redis.from_url(server.unix_url, single_connection_client=True) as admin:
         admin.execute_command("ACL", "SETUSER", "node", *RIGHTS, "+psubscribe", "+info")
         admin.config_set("maxclients", 3)
