@@ -14,7 +14,7 @@ from msgspec import to_builtins
 from redpaxos.admin.health import Health, without_superseded
 from redpaxos.admin.members.waiting import waiting_stores, waiting_warnings
 from redpaxos.admin.replicas import copies_line, replica_warnings
-from redpaxos.admin.report import Report, Server, Syncs
+from redpaxos.admin.report import Report, Syncs
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError
 from redpaxos.locks import Claim, locks_of
@@ -184,16 +184,11 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
         "disk free": _size(report.disk_free_bytes),
         "memory": _size(report.memory_bytes),
         "release": report.release,
-        "Redis": ", ".join(f"{server.address} {server_state(server)}" for server in report.servers),
+        "Redis": ", ".join(f"{server.address} {server.state}" for server in report.servers),
     }
     values = [cells[column] for column in columns]
     # Numbers are formatted, including 0. A cell that is None or empty becomes `blank`.
     return [format(value, grouping) if isinstance(value, int) else value or blank for value in values]
-
-
-def server_state(server: Server) -> str:
-    """Return the word for people that describes a node's use of a Redis server."""
-    return "active" if server.state == "carries" else server.state
 
 
 def _phase(report: Report) -> str | None:

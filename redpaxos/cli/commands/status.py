@@ -215,7 +215,7 @@ def _print_table(health: "Health", names: list[str]) -> None:
     Lines are never wrapped, so that programs can read them.
     """
     from redpaxos.admin.distance import round_trip_lines
-    from redpaxos.admin.overview import node_row, server_state
+    from redpaxos.admin.overview import node_row
 
     rows = [node_row(health, name, _COLUMNS, blank="-") for name in names]
     _print_rows(_COLUMNS, rows)
@@ -230,7 +230,8 @@ def _print_table(health: "Health", names: list[str]) -> None:
     if any(len(report.servers) > 1 for report in health.reports):
         for report in health.reports:
             for server in report.servers:
-                line = f"{report.node} redis {server.address}: {server_state(server)}"
+                state = "active" if server.state == "carries" else server.state  # JSON keeps the released word.
+                line = f"{report.node} redis {server.address}: {state}"
                 print_line((f"{line}: {server.problem}", "yellow") if server.problem else line)
     for line in round_trip_lines(health.reports):
         print_line(line)
