@@ -1,7 +1,7 @@
 """Decide what start() passes to the constructor of a subclass.
 
 A constructor gets the arguments of start(), as in Pykka. One that was written for release 0.6 gets `(node, network)`
-instead. Only its signature and the arguments show which kind it is.
+instead. Its signature and the arguments usually show which kind it is. Otherwise, its call of super() does.
 """
 
 from collections.abc import Callable, Iterable
@@ -13,6 +13,11 @@ NODE_KEYWORDS = frozenset(("network", "name", "acceptors", "data_dir", "settings
 """The parameters of start() that describe the node."""
 
 _POSITIONAL_COUNT = 3  # The network, the name and the acceptors.
+_NETWORK_NAMES = ("network", "net")
+
+
+class NoAcceptorsError(TypeError):
+    """A constructor has passed only two arguments to that of its base class, as one for release 0.6 does."""
 
 
 def takes_node(constructor: Callable[..., None], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
@@ -25,12 +30,19 @@ def takes_node(constructor: Callable[..., None], args: tuple[Any, ...], kwargs: 
     if not _accepts(constructor, *args, **kwargs):
         return True
     # Both calls fit, because the constructor has optional parameters or takes any number of them.
-    if "acceptors" in names or names[0] in ("network", "net") or not _describe_node(args, kwargs):
+    if "acceptors" in names or not _describe_node(args, kwargs):
         return False
     if names[0] == "node":
         return True
+    if names[0] in _NETWORK_NAMES and "node" not in names[1:2]:
+        return False
     takes_any_count = _accepts(constructor, *[None] * (len(names) + 1))
     return len(args) == _POSITIONAL_COUNT and not takes_any_count
+
+
+def can_take_node(constructor: Callable[..., None], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+    """Return whether start() could pass `(node, network)` instead of these arguments."""
+    return _describe_node(args, kwargs) and _accepts(constructor, None, None)
 
 
 def _describe_node(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:

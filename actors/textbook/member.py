@@ -14,7 +14,7 @@ import pykka
 from pykka.messages import ProxyCall
 
 from redpaxos.actors.textbook import directories
-from redpaxos.actors.textbook.arguments import NODE_KEYWORDS, can_call, takes_node
+from redpaxos.actors.textbook.arguments import NODE_KEYWORDS, NoAcceptorsError, can_call, can_take_node, takes_node
 from redpaxos.actors.textbook.messages import receipt_of
 from redpaxos.actors.textbook.reference import MemberRef, new_reference, reference_for_caller
 from redpaxos.actors.textbook.runtime import ChangedSettings, Directory, Network, Runtime
@@ -102,6 +102,8 @@ class Member(pykka.ThreadingActor):
                 f"the first argument of {cls.__name__}.start() must be a network, found {type(network).__name__}: "
                 "create one with memory_network(), redis_network(url_or_client) or Network(open_transport)"
             )
+        if not args[2:] and "acceptors" not in kwargs:
+            raise NoAcceptorsError(f"{cls.__name__} needs the argument 'acceptors', a list such as [1, 2, 3]")
         return cls.__make_node(*args, **kwargs)
 
     @classmethod
@@ -140,8 +142,20 @@ class Member(pykka.ThreadingActor):
 
         Raises AddressError if an argument is invalid, and NodeFailedError if the directory is in use.
         """
+        if cls.__init__ is Member.__init__:
+            return cls.__start(args, kwargs, passes_node=False)
+        if not takes_node(cls.__init__, args, kwargs):
+            try:
+                return cls.__start(args, kwargs, passes_node=False)
+            except NoAcceptorsError:
+                if not can_take_node(cls.__init__, args, kwargs):
+                    raise
+        return cls.__start(args, kwargs, passes_node=True)
+
+    @classmethod
+    def __start(cls, args: tuple[Any, ...], kwargs: dict[str, Any], *, passes_node: bool) -> MemberRef[Any]:
         with ExitStack() as undo:
-            if cls.__init__ is not Member.__init__ and takes_node(cls.__init__, args, kwargs):
+            if passes_node:
                 node, network = cls.__node_for(args, {key: kwargs.pop(key) for key in NODE_KEYWORDS & kwargs.keys()})
                 # Such a constructor may use its node before it calls super().__init__().
                 runtime = network.make_runtime(node)

@@ -132,6 +132,31 @@ class Lossy(Acceptor):
     assert (acceptor.name, acceptor.loss) == ("a1", own)
 
 
+@pytest.mark.parametrize("names", ["network, node", "net, node", "network, number", "net, other", "first, second"])
+def test_a_constructor_that_passes_on_two_arguments_gets_the_node_whatever_their_names(network, names):
+    namespace = {"Acceptor": Acceptor}
+    source = f"""
+class Slow(Acceptor):
+    def __init__(self, {names}, delay=0):
+        self.delay = delay
+        super().__init__({names})
+"""
+    exec(source, namespace)
+    acceptor = namespace["Slow"].start(network, 1, [1])
+    assert (acceptor.name, acceptor.delay) == ("a1", 0)
+    assert Proposer.start(network, 1, [1]).propose("blue", timeout=SECONDS).mine
+
+
+def test_a_constructor_that_gives_no_acceptors_fails_with_their_name(network):
+    class Forgetful(Acceptor):
+        def __init__(self, network, name):
+            super().__init__(network, name)
+
+    for kind in (Forgetful, Acceptor):
+        with pytest.raises(TypeError, match="'acceptors'"):
+            kind.start(network, 1)
+
+
 @pytest.mark.parametrize("duplicate", [copy.copy, copy.deepcopy])
 def test_messages_are_plain_values_and_a_copy_stands_for_its_original(network, duplicate):
     seen = SimpleQueue()
