@@ -411,7 +411,7 @@ class KeyValueStore(AdvisesOnNames, Described):
           last key as `after` to continue.
         - With `descending` the last key comes first. For the next page, pass the last key as `end`.
         - The page's `revision` is the store's revision, so watch(prefix, revision + 1) yields what has changed since.
-        - The records of producers are left out, here and in watch(), unless `prefix` begins with "redpaxos/producer/".
+        - The records of producers are left out, here and in watch(), unless `prefix` begins with "ids/producer/#/".
         """
         check_type("limit", limit, int)
         check_type("descending", descending, bool)

@@ -9,7 +9,9 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.machines.kv.messages import Found, Range
 
-RECORD_PREFIX = "redpaxos/producer/"
+# Earlier releases reserve "ids/", so no program has keys of its own here, and their clients expect such keys in a
+# listing. The key of an id generator ends at its first "/#".
+RECORD_PREFIX = "ids/producer/#/"
 _LAST_RECORD = RECORD_PREFIX + "\U0010ffff"
 
 

@@ -19,7 +19,7 @@ from tests.cli.test_backup_streams import backup_of, running
 from tests.integration.cluster import eventually
 from tests.integration.test_producer import send_all, values_in
 
-KEY = "redpaxos/producer/p"
+KEY = "ids/producer/#/p"
 DAY_SECONDS = 24 * 60 * 60
 EXPIRING = Settings(duplicate_window_days=8 / DAY_SECONDS)
 
@@ -110,6 +110,23 @@ def test_a_resumed_producer_does_not_send_its_old_values(client: Client, monkeyp
     assert 0 < sum(sizes) < sum(map(len, values))
 
 
+@pytest.mark.parametrize("chunk_count", [1, 7])
+def test_a_program_that_waits_at_the_same_values_in_each_run_resumes_after_a_trim(
+    client: Client, chunk_count: int
+) -> None:
+    def run(value_count: int) -> list[int]:
+        revisions = []
+        with client.producer(id="p") as producer:
+            for first in range(0, value_count, chunk_count):
+                futures = [producer.send(number) for number in range(first, first + chunk_count)]
+                revisions += [future.result().revision for future in futures]
+        return revisions
+
+    run(21)
+    client.trim(client.end_revision())
+    assert run(28) == list(range(1, 29))
+
+
 def test_the_record_lasts_for_the_window_and_every_use_renews_it(client: Client) -> None:
     send_all(client, range(3), id="p")
     assert 29 * DAY_SECONDS < client.kv.ttl(KEY) <= 30 * DAY_SECONDS
@@ -121,7 +138,7 @@ def test_the_record_lasts_for_the_window_and_every_use_renews_it(client: Client)
 
 def test_a_short_lived_producer_without_an_id_leaves_no_key(client: Client) -> None:
     send_all(client, range(3))
-    assert not list(client.kv.items("redpaxos/producer/"))
+    assert not list(client.kv.items("ids/producer/#/"))
 
 
 @pytest.mark.parametrize("limit", [1, 2, 1000])
@@ -135,7 +152,16 @@ def test_a_program_that_lists_or_watches_all_keys_sees_only_its_own(client: Clie
     assert [item.key for item in client.kv.ls(after="a", limit=limit).items] == ["z"]
     assert [item.key for item in client.kv.items()] == ["a", "z"]
     assert [change.key for change in islice(client.kv.watch("", 1, timeout=60), 2)] == ["a", "z"]
-    assert len(list(client.kv.items("redpaxos/producer/"))) == 3
+    assert len(list(client.kv.items("ids/producer/#/"))) == 3
+
+
+def test_records_neither_hide_nor_replace_the_keys_of_a_program(client: Client) -> None:
+    client.kv.put("redpaxos/producer/p", "own")
+    generators = [client.ids(name) for name in ("producer", "producer/p")]
+    assert [each.next() for each in generators] == [1, 1]
+    send_all(client, [1], id="p")
+    assert [each.next() for each in generators] == [2, 2]
+    assert [item.key for item in client.kv.items()] == ["ids/producer/#", "ids/producer/p/#", "redpaxos/producer/p"]
 
 
 def test_a_full_cluster_keeps_records(client: Client) -> None:
@@ -162,7 +188,7 @@ def test_a_record_that_was_copied_from_another_cluster_is_replaced(
     with LocalCluster("memory") as nodes:
         other = nodes.connect()
         send_all(other, range(3), id="p")
-        for item in other.kv.items("redpaxos/producer/"):
+        for item in other.kv.items("ids/producer/#/"):
             client.kv.put(item.key, item.value)
     assert position(client) == imported_count
     assert client.kv.get(KEY) is None or client.kv.get(KEY).value != item.value
@@ -265,7 +291,7 @@ def test_an_open_producer_keeps_its_record_and_an_unused_record_expires() -> Non
             await_expiry(client, f"{producer.id}#1")
         send_all(client, range(2), id=producer.id)
         assert client.end_revision() == 3
-        eventually(lambda: not list(client.kv.items("redpaxos/producer/")), 60)
+        eventually(lambda: not list(client.kv.items("ids/producer/#/")), 60)
 
 
 @pytest.mark.slow
