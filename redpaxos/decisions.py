@@ -1,10 +1,9 @@
 """Define the result of a proposal."""
 
 from datetime import UTC, datetime, timedelta
-from typing import Any, Self, cast
+from typing import Any
 
-from msgspec import Struct
-from msgspec.structs import replace
+from redpaxos.support.extras import Extensible, extras_of
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND = timedelta(milliseconds=1)
@@ -16,7 +15,7 @@ def to_datetime(milliseconds: int) -> datetime:
     return EPOCH + min(milliseconds, _LAST_MILLISECOND) * MILLISECOND
 
 
-class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True, dict=True):
+class Decision(Extensible, frozen=True, omit_defaults=True, repr_omit_defaults=True):
     """A value that was chosen for the log or for a decree.
 
     Requests with the same `id` count as one, and all get the same result. To get a single winner among many callers of
@@ -47,18 +46,16 @@ class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True,
     json: bytes
     count: int = 0
 
-    # Programs unpack, encode and extend the fields, so further attributes are kept in the instance's `__dict__`.
-
     @property
     def stream(self) -> str:
         """Return the name of the entry's stream, or an empty string if it belongs to none."""
-        stream: str = vars(self).get("stream", "")
+        stream: str = extras_of(self).get("stream", "")
         return stream
 
     @property
     def version(self) -> int:
         """Return the entry's position in its stream: 1, 2, 3 and so on. It is 0 without a stream."""
-        version: int = vars(self).get("version", 0)
+        version: int = extras_of(self).get("version", 0)
         return version
 
     @property
@@ -67,7 +64,7 @@ class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True,
 
         It is None for a decree, and for an entry from before the upgrade to 0.8 was finalized.
         """
-        milliseconds = vars(self).get("time_milliseconds")
+        milliseconds = extras_of(self).get("time_milliseconds")
         return to_datetime(milliseconds) if milliseconds else None
 
     @property
@@ -81,22 +78,14 @@ class Decision(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True,
         resend the request and cannot tell whose request came first, or the leader runs a release before 0.8. It is
         False for a decree, and for an entry that was only read.
         """
-        is_repeat: bool = vars(self).get("is_repeat", False)
+        is_repeat: bool = extras_of(self).get("is_repeat", False)
         return is_repeat
 
     def __repr__(self) -> str:
         fields = super().__repr__()
-        if not vars(self).get("stream"):
+        if not extras_of(self).get("stream"):
             return fields
         return f"{fields[:-1]}, stream={self.stream!r}, version={self.version})"
-
-    def __reduce__(self) -> tuple[Any, ...]:
-        return *cast("tuple[Any, ...]", super().__reduce__()), vars(self) or None
-
-    def __copy__(self) -> Self:
-        copied = replace(self)
-        vars(copied).update(vars(self))
-        return copied
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Decision) or type(other) is not type(self):

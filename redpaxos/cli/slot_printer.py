@@ -53,7 +53,7 @@ class SlotPrinter:
             yield {"kind": "noop"}
         for action in logged.actions:
             match action:
-                case LoggedCommand(revision, command_id, value, stream, version):
+                case LoggedCommand(revision, command_id, value, stream=stream, version=version):
                     yield {
                         "kind": "value",
                         "revision": revision or None,  # A duplicate or rejected command has none.

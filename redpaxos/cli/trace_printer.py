@@ -19,6 +19,7 @@ from redpaxos.config import secret_in
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import BROADCAST_TARGETS, EVERYONE
 from redpaxos.paxos.groups import decree_group
+from redpaxos.support.extras import extras_of, with_extras
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import HEARTBEATS, ProtocolEvent, draw_events
 from redpaxos.tracing.listener import Listener
@@ -67,7 +68,8 @@ class IdFilter:
             if self._id in event.ids:
                 if event.kind == "accept":
                     self._proposals.append((event.group, event.ballot, event.slot or 0))
-                yield replace(event, ids=(self._id, *(other for other in event.ids if other != self._id)))
+                ids = self._id, *(other for other in event.ids if other != self._id)
+                yield with_extras(replace(event), {**extras_of(event), "ids": ids})
             elif any(_answers(event, *proposal) for proposal in self._proposals):
                 yield event
 

@@ -1,20 +1,23 @@
 """The entries that `Client.entries` yields."""
 
-from typing import Any, cast
+from typing import TYPE_CHECKING
 
-from msgspec import Struct
 from msgspec.structs import astuple
 
 from redpaxos.paxos import values
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.support.extras import Extensible, extras_of, with_extras
 
 
-class Entry(Struct, frozen=True, array_like=True, dict=True):
+class Entry(Extensible, frozen=True, array_like=True):
     """An entry of the log, whose `value` is the JSON text that was proposed.
 
     Programs unpack, encode and compare these six fields. So `time`, `stream` and `version` are properties, as on a
     Decision, except that `time` is in Unix milliseconds, or 0.
     """
+
+    # Pickles name this module, because it has an Entry with these fields in every release.
+    __module__ = "redpaxos.client"
 
     revision: int
     slot: int
@@ -38,30 +41,35 @@ class Entry(Struct, frozen=True, array_like=True, dict=True):
         """Return the entry's position in its stream, or 0."""
         return as_stored(self).version
 
-    def __reduce__(self) -> tuple[Any, ...]:
-        return *cast("tuple[Any, ...]", super().__reduce__()), vars(self) or None
+    if not TYPE_CHECKING:
+
+        @property
+        def __class__(self) -> type:
+            """Satisfy isinstance() and `match` with the class that entries() yielded before release 0.8."""
+            return values.Entry if type(self) is Entry else type(self)
 
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Entry | values.Entry):
             return NotImplemented
-        return astuple(self) == astuple(other)[: len(self.__struct_fields__)]
+        return astuple(self) == (astuple(other) if isinstance(other, Entry) else _fields_of(other))
 
     def __ne__(self, other: object) -> bool:
         return not self == other
 
     def __hash__(self) -> int:
-        return hash(astuple(self))
+        return hash(values.Entry(*_fields_of(self)))
 
 
 def as_public(stored: values.Entry) -> Entry:
     """Convert an entry as the nodes send it."""
-    entry = Entry(stored.revision, stored.slot, stored.ballot, stored.id, stored.value, stored.count)
-    vars(entry)["stored"] = stored
-    return entry
+    extras = {"time": stored.time, "stream": stored.stream, "version": stored.version}
+    return with_extras(Entry(*_fields_of(stored)), extras)
 
 
 def as_stored(entry: Entry | values.Entry) -> values.Entry:
     """Undo as_public(). An entry that a program has built or replaced has no time and no stream."""
-    if isinstance(entry, values.Entry):
-        return entry
-    return vars(entry).get("stored") or values.Entry(*astuple(entry))
+    return entry if type(entry) is values.Entry else values.Entry(*_fields_of(entry), **extras_of(entry))
+
+
+def _fields_of(entry: Entry | values.Entry) -> tuple[int, int, Ballot, str, bytes, int]:
+    return entry.revision, entry.slot, entry.ballot, entry.id, entry.value, entry.count

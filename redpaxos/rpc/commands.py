@@ -44,6 +44,7 @@ from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import LeaderFinder, ProposerId, answers, leads
 from redpaxos.rpc.reads import Reads
 from redpaxos.rpc.window import Reservation, SizeEstimate, Window
+from redpaxos.support.extras import with_extras
 
 _SEARCH_SECONDS = 0.25
 # How long an attempt waits for its response. The timeout doubles with each attempt of a call.
@@ -460,13 +461,12 @@ def to_decision(entry: Entry, *, mine: bool, is_repeat: bool = False) -> Decisio
     value = _DECODER.decode(entry.value.decode(errors="surrogatepass"))
     ballot = entry.ballot.round, entry.ballot.node
     decision = Decision(value, ballot, entry.slot, entry.revision, entry.id, mine, entry.value, entry.count)
-    if entry.time:
-        vars(decision)["time_milliseconds"] = entry.time
+    extras: dict[str, Any] = {"time_milliseconds": entry.time} if entry.time else {}
     if entry.stream:
-        vars(decision).update(stream=entry.stream, version=entry.version)
+        extras.update(stream=entry.stream, version=entry.version)
     if is_repeat:
-        vars(decision)["is_repeat"] = True
-    return decision
+        extras["is_repeat"] = True
+    return with_extras(decision, extras)
 
 
 def own_decisions(append: Append, committed: Committed) -> list[Decision]:

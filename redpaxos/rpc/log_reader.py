@@ -43,6 +43,7 @@ from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.reads import PAGE_SECONDS, AnyPage, PageRequest
 from redpaxos.rpc.thread import ClientThread
+from redpaxos.support.extras import Extensible, extras_of, with_extras
 
 log = logging.getLogger("redpaxos.log")
 
@@ -60,15 +61,24 @@ LoggedAction = OpenSession | Operations | CloseSession | ExpireSession | DigestR
 """An action that creates no entry: a session event, or a comparison of the replicas' states."""
 
 
-class LoggedCommand(Struct, frozen=True, omit_defaults=True, repr_omit_defaults=True):
+class LoggedCommand(Extensible, frozen=True):
     """A proposed value. `revision` is 0 if it created no entry, because its id was in use or a condition failed."""
 
     revision: int
     id: str
     json: bytes  # The JSON text as the client wrote it.
-    # The stream of its entry, if any, and the entry's position in that stream.
-    stream: str = ""
-    version: int = 0
+
+    @property
+    def stream(self) -> str:
+        """Return the name of its entry's stream, or an empty string."""
+        stream: str = extras_of(self).get("stream", "")
+        return stream
+
+    @property
+    def version(self) -> int:
+        """Return its entry's position in that stream, or 0."""
+        version: int = extras_of(self).get("version", 0)
+        return version
 
 
 class LoggedSlot(Struct, frozen=True):
@@ -84,11 +94,15 @@ def logged_slot(slot: int, chosen: ChosenSlot) -> LoggedSlot:
     # The slot has one revision for each of its commands, in their order. Other actions have none.
     revisions = iter(chosen.revisions)
     runs = decode_notes(chosen.notes).runs
-    versions = {run.revision + index: (run.stream, run.version + index) for run in runs for index in range(run.count)}
+    extras = {
+        run.revision + index: {"stream": run.stream, "version": run.version + index}
+        for run in runs
+        for index in range(run.count)
+    }
 
     def logged(command: Command) -> LoggedCommand:
         revision = next(revisions)
-        return LoggedCommand(revision, command.id, command.value, *versions.get(revision, ("", 0)))
+        return with_extras(LoggedCommand(revision, command.id, command.value), extras.get(revision, {}))
 
     actions = tuple(
         logged(action) if isinstance(action, Command) else action

@@ -1,15 +1,107 @@
 """Programs for 0.7.0 that depend on the shape of objects keep working."""
 
 import copy
+import pickle
+import subprocess
+import sys
 from dataclasses import dataclass
 
 import msgspec
+import pytest
 from msgspec.structs import asdict, astuple, replace
 
-from redpaxos import TrimmedError
+from redpaxos import Decision, TrimmedError
+from redpaxos.admin.health import Health
+from redpaxos.admin.overview import node_row
+from redpaxos.node import NodeConfig
+from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Entry
+from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster
-from redpaxos.textbook import Acceptor, Network, Proposer, memory_network
+from redpaxos.textbook import Acceptor, Network, Proposer, Recording, memory_network
+
+# Prints the fields of the pickled structs on its input, and then their pickles.
+_REPICKLE = """
+import pickle, sys
+found = pickle.load(sys.stdin.buffer)
+pickle.dump(([each.__struct_fields__ for each in found], found), sys.stdout.buffer)
+"""
+
+
+@pytest.fixture(scope="module")
+def results():
+    """Return one result of each kind that has gained attributes since 0.7.0, with the value of one such attribute."""
+    with LocalCluster("memory") as nodes, nodes.connect() as client:
+        (decision,) = client.stream("ann").append(1, id="x")
+        (entry,) = client.entries()
+        (command,) = [each for slot in client.slots() for each in slot.actions if isinstance(each, LoggedCommand)]
+    network = memory_network()
+    with Recording(network) as recording, Acceptor.start(network, 1, [1]), Proposer.start(network, 1, [1]) as proposer:
+        proposer.propose("blue", id="x", timeout=60)
+        event = recording.wait_for("accept", timeout=60)
+    return [(decision, "version", 1), (entry, "stream", "ann"), (command, "stream", "ann"), (event, "ids", ("x",))]
+
+
+def in_release_7(releases, structs, protocol=pickle.DEFAULT_PROTOCOL):
+    """Return the fields that 0.7.0 finds in pickles of these structs, and the structs as it pickles them again."""
+    command = [*releases[7].prefix, sys.executable, "-c", _REPICKLE]
+    answer = subprocess.run(command, input=pickle.dumps(structs, protocol), stdout=subprocess.PIPE, check=True)
+    return pickle.loads(answer.stdout)  # noqa: S301
+
+
+@pytest.mark.parametrize("protocol", [0, pickle.HIGHEST_PROTOCOL])
+def test_results_have_the_fields_of_release_7_and_their_pickles_open_in_both_releases(results, releases, protocol):
+    structs = [struct for struct, _, _ in results]
+    fields, returned = in_release_7(releases, structs, protocol)
+    assert fields == [tuple(asdict(struct)) for struct in structs]
+    assert returned == structs
+    assert list(map(hash, returned)) == list(map(hash, structs))
+
+
+def test_pickled_settings_open_in_both_releases(releases):
+    config = NodeConfig("n1", "test", ("n1",), settings=Settings(kept_entry_count=4, retention_days=2))
+    assert in_release_7(releases, [config])[1] == [config]
+
+
+def test_pickles_and_copies_keep_the_attributes_that_are_not_fields(results):
+    for struct, name, value in results:
+        for each in (struct, copy.copy(struct), copy.deepcopy(struct), pickle.loads(pickle.dumps(struct))):  # noqa: S301
+            assert (type(each), getattr(each, name)) == (type(struct), value)
+            assert each == type(struct)(*astuple(struct))
+
+
+@pytest.mark.parametrize("options", [{}, {"gc": False}, {"dict": False}, {"dict": True}, {"weakref": True}], ids=str)
+def test_a_subclass_of_a_result_may_have_any_options_and_any_fields(results, options):
+    for struct, name, _ in results:
+        kind = msgspec.defstruct("Own", [(name, str, "")], bases=(type(struct),), **options)
+        own = kind(*astuple(struct), "own")
+        assert copy.copy(own) == copy.deepcopy(own) == own
+        assert getattr(own, name) == "own"
+
+
+def test_copying_a_subclass_of_a_decision_does_not_initialize_it_again():
+    initialized = []
+
+    class Counted(Decision, frozen=True):
+        def __post_init__(self):
+            initialized.append(self.id)
+
+    copy.copy(Counted("a", (1, "n1"), 0, 1, "id", True, b'"a"'))
+    assert initialized == ["id"]
+
+
+def test_an_entry_is_an_instance_of_its_former_class(results):
+    match results[1][0]:
+        case Entry(revision, _, _, entry_id, value):
+            assert (revision, entry_id, value) == (1, "x", b"1")
+        case other:
+            pytest.fail(f"{other} does not match")
+
+
+def test_the_overview_has_the_released_word_for_the_server_in_use():
+    with LocalCluster("memory") as nodes, nodes.connect() as client:
+        report = client.status()[0] | {"servers": [{"address": "redis:6379", "state": "carries"}]}
+    assert node_row(Health([report]), report["node"], ("Redis",)) == ["redis:6379 carries"]
 
 
 def test_an_entry_still_has_six_fields_and_equals_one_that_was_built_from_them():
