@@ -3,7 +3,7 @@
 from datetime import UTC, datetime, timedelta
 from typing import Any
 
-from redpaxos.support.extras import Extensible, extras_of
+from redpaxos.support.extras import Extensible, extra_property, extras_of
 
 EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 MILLISECOND = timedelta(milliseconds=1)
@@ -46,19 +46,19 @@ class Decision(Extensible, frozen=True, omit_defaults=True, repr_omit_defaults=T
     json: bytes
     count: int = 0
 
-    @property
+    @extra_property
     def stream(self) -> str:
         """Return the name of the entry's stream, or an empty string if it belongs to none."""
         stream: str = extras_of(self).get("stream", "")
         return stream
 
-    @property
+    @extra_property
     def version(self) -> int:
         """Return the entry's position in its stream: 1, 2, 3 and so on. It is 0 without a stream."""
         version: int = extras_of(self).get("version", 0)
         return version
 
-    @property
+    @extra_property
     def time(self) -> datetime | None:
         """Return when the entry was appended, in UTC, by the leader's clock. Times never decrease along the log.
 
@@ -67,7 +67,7 @@ class Decision(Extensible, frozen=True, omit_defaults=True, repr_omit_defaults=T
         milliseconds = extras_of(self).get("time_milliseconds")
         return to_datetime(milliseconds) if milliseconds else None
 
-    @property
+    @extra_property
     def is_repeat(self) -> bool:
         """Return whether an earlier call with the same id had appended the entry, so that this call appended nothing.
 

@@ -73,11 +73,16 @@ class ConflictError(RejectedError):
     The id is still unused. Read the entries that you have missed, and decide again.
     """
 
+    # Defaults on the class leave these names to a subclass that already uses them.
+    stream = ""
+    last_version = 0
+
     def __init__(self, message: str, last_revision: int, stream: str = "", last_version: int = 0) -> None:
         super().__init__(message, last_revision)
         self.last_revision = last_revision
-        self.stream = stream
-        self.last_version = last_version
+        if stream:
+            self.stream = stream
+            self.last_version = last_version
 
     def __str__(self) -> str:
         return str(self.args[0])
@@ -97,18 +102,19 @@ class TrimmedError(HistoryLostError):
     If a stream was read, `stream` is its name, and `first_version` is its first version that is not trimmed.
     """
 
-    # For a subclass that does not call this constructor.
+    # Defaults on the class leave these names to a subclass that already uses them.
     stream = ""
     first_version = 0
 
     def __init__(self, first_revision: int, stream: str = "", first_version: int = 0) -> None:
         super().__init__(first_revision)
         self.first_revision = first_revision
-        self.stream = stream
-        self.first_version = first_version
+        if stream:
+            self.stream = stream
+            self.first_version = first_version
 
     def __str__(self) -> str:
-        if self.stream:
+        if self.stream and self.first_version:
             return f"stream {self.stream!r} begins at version {self.first_version}: earlier entries are trimmed"
         return f"the log begins at revision {self.first_revision}: earlier entries are trimmed"
 

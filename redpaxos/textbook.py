@@ -126,7 +126,7 @@ class Network:
     `cluster`.
 
     memory_network() and redis_network() return one. For a custom transport, pass a function that opens it as `connect`.
-    `settings` apply to every actor of the network, unless its start() overrides them.
+    `node_settings` apply to every actor of the network, unless its start() overrides them.
 
     >>> network = memory_network()
     >>> acceptor = Acceptor.start(network, 1, [1])
@@ -143,7 +143,8 @@ class Network:
     connect: Callable[[], PubSub]
     cluster: str = field(default_factory=lambda: f"{_PRIVATE_PREFIX}{secrets.token_hex(6)}")
     secret: bytes = field(default=b"", repr=False)
-    settings: ChangedSettings = field(default=None, kw_only=True, repr=False, compare=False)
+    # Not `settings`, which a subclass for an earlier release may use for its own.
+    node_settings: ChangedSettings = field(default=None, kw_only=True, repr=False, compare=False)
     # The names of the members that have ever started, and of those that are cut off.
     _names: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
     _cut_off_names: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
@@ -212,11 +213,7 @@ class Network:
         settings: ChangedSettings = None,
     ) -> Node:
         """Create a member's node without starting it. Raises AddressError if an argument is invalid."""
-        # A subclass from before 0.8 may have `settings` of its own, which are not the nodes'.
-        subclasses = type(self).__mro__[: type(self).__mro__.index(Network)]
-        is_overridden = any("settings" in vars(each) for each in subclasses)
-        is_overridden |= self.__dataclass_fields__["settings"] is not Network.__dataclass_fields__["settings"]
-        changed = changed_settings(changed_settings(Settings(), None if is_overridden else self.settings), settings)
+        changed = changed_settings(changed_settings(Settings(), self.node_settings), settings)
         try:
             config = NodeConfig(name, self.cluster, tuple(acceptors), (role,), self.secret, settings=changed).checked()
             stores = _MemoryStores(config) if data_dir is None else disk_stores(Path(data_dir), config)

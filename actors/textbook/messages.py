@@ -40,15 +40,21 @@ class _Receivable:
         return vars(self)
 
     def __copy__(self) -> Self:
-        return self._copy_with(vars(self))
+        return self._copy_with(self._attributes())
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Self:
-        return self._copy_with(copy.deepcopy(vars(self), memo))
+        return self._copy_with(copy.deepcopy(self._attributes(), memo))
 
-    def _copy_with(self, fields: dict[str, Any]) -> Self:
+    def _attributes(self) -> dict[str, Any]:
+        """Return everything but the receipt. A subclass may keep its fields in slots."""
+        state = object.__getstate__(self)
+        in_slots = state[1] if isinstance(state, tuple) else {}
+        return vars(self) | {name: value for name, value in in_slots.items() if name != "_receipt"}
+
+    def _copy_with(self, attributes: dict[str, Any]) -> Self:
         duplicate = object.__new__(type(self))
-        vars(duplicate).update(fields)
-        object.__setattr__(duplicate, "_receipt", receipt_of(self))
+        for name, value in (attributes | {"_receipt": receipt_of(self)}).items():
+            object.__setattr__(duplicate, name, value)
         return duplicate
 
 

@@ -6,7 +6,7 @@ from msgspec.structs import astuple
 
 from redpaxos.paxos import values
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.support.extras import Extensible, extras_of, with_extras
+from redpaxos.support.extras import Extensible, extra_property, extras_of, with_extras
 
 
 class Entry(Extensible, frozen=True, array_like=True):
@@ -26,17 +26,17 @@ class Entry(Extensible, frozen=True, array_like=True):
     value: bytes
     count: int = 0
 
-    @property
+    @extra_property
     def time(self) -> int:
         """Return when the entry was appended."""
         return as_stored(self).time
 
-    @property
+    @extra_property
     def stream(self) -> str:
         """Return the name of the entry's stream, or an empty string."""
         return as_stored(self).stream
 
-    @property
+    @extra_property
     def version(self) -> int:
         """Return the entry's position in its stream, or 0."""
         return as_stored(self).version

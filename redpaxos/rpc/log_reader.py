@@ -43,7 +43,7 @@ from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.reads import PAGE_SECONDS, AnyPage, PageRequest
 from redpaxos.rpc.thread import ClientThread
-from redpaxos.support.extras import Extensible, extras_of, with_extras
+from redpaxos.support.extras import Extensible, extra_property, extras_of, with_extras
 
 log = logging.getLogger("redpaxos.log")
 
@@ -68,13 +68,13 @@ class LoggedCommand(Extensible, frozen=True):
     id: str
     json: bytes  # The JSON text as the client wrote it.
 
-    @property
+    @extra_property
     def stream(self) -> str:
         """Return the name of its entry's stream, or an empty string."""
         stream: str = extras_of(self).get("stream", "")
         return stream
 
-    @property
+    @extra_property
     def version(self) -> int:
         """Return its entry's position in that stream, or 0."""
         version: int = extras_of(self).get("version", 0)

@@ -76,7 +76,7 @@ def redpaxos_network(redpaxos_transport: Any, redpaxos_settings: Any) -> Iterato
     else:
         connect = opener_for(new_fakeredis()[1] if redpaxos_transport == "fakeredis" else redpaxos_transport)
     with stopping_new_actors():
-        yield Network(connect, settings=redpaxos_settings)
+        yield Network(connect, node_settings=redpaxos_settings)
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ break each of these. *Extras* are kept in a slot that msgspec does not know, bec
 from collections import OrderedDict
 from collections.abc import Mapping
 from types import MappingProxyType
-from typing import Any, Self, TypeVar, cast
+from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 from msgspec import Struct
 
@@ -40,6 +40,22 @@ class Extensible(_ExtrasSlot, Struct, frozen=True):
     def __copy__(self) -> Self:
         copied: Self = super().__copy__()  # type: ignore[misc] # msgspec's types omit this method.
         return with_extras(copied, extras_of(self))
+
+
+if TYPE_CHECKING:
+    extra_property = property
+else:
+
+    class extra_property(property):  # noqa: N801 - a decorator.
+        """A property for an extra. A subclass with a `__dict__` may already use its name for an attribute."""
+
+        def __get__(self, struct: object, owner: type | None = None) -> Any:
+            if struct is not None and self.fget.__name__ in getattr(struct, "__dict__", ()):
+                return struct.__dict__[self.fget.__name__]
+            return super().__get__(struct, owner)
+
+        def __set__(self, struct: object, value: Any) -> None:
+            struct.__dict__[self.fget.__name__] = value
 
 
 S = TypeVar("S", bound=Extensible)

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, decree_name
-from redpaxos.support.extras import Extensible, extras_of
+from redpaxos.support.extras import Extensible, extra_property, extras_of
 from redpaxos.support.text import printable, shortened
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Row, describe_ballot, draw
 
@@ -49,13 +49,13 @@ class ProtocolEvent(Extensible, frozen=True):
     votes: tuple[ReportedVote, ...] = ()
     inferred: bool = False  # A node's response to itself, which was not published but follows from its next step.
 
-    @property
+    @extra_property
     def ids(self) -> tuple[str, ...]:
         """Return the ids of the proposals in the value, or in the reported votes."""
         ids: tuple[str, ...] = extras_of(self).get("ids", ())
         return ids
 
-    @property
+    @extra_property
     def conditional(self) -> bool:
         """Return whether the value has an append with a condition, which is checked only after the slot is decided."""
         is_conditional: bool = extras_of(self).get("conditional", False)

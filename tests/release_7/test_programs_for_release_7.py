@@ -10,7 +10,7 @@ import msgspec
 import pytest
 from msgspec.structs import asdict, astuple, replace
 
-from redpaxos import Decision, TrimmedError
+from redpaxos import ConflictError, Decision, TrimmedError
 from redpaxos.admin.health import Health
 from redpaxos.admin.overview import node_row
 from redpaxos.node import NodeConfig
@@ -18,7 +18,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Entry
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster
-from redpaxos.textbook import Acceptor, Network, Proposer, Recording, memory_network
+from redpaxos.textbook import Acceptor, Network, Prepare, Proposer, Recording, memory_network
 
 # Prints the fields of the pickled structs on its input, and then their pickles.
 _REPICKLE = """
@@ -77,6 +77,48 @@ def test_a_subclass_of_a_result_may_have_any_options_and_any_fields(results, opt
         own = kind(*astuple(struct), "own")
         assert copy.copy(own) == copy.deepcopy(own) == own
         assert getattr(own, name) == "own"
+
+
+def test_a_subclass_of_a_result_may_assign_an_attribute_with_a_new_name(results):
+    for struct, name, _ in results:
+        kind = msgspec.defstruct("Own", [], bases=(type(struct),), dict=True, frozen=False)
+        own = kind(*astuple(struct))
+        setattr(own, name, "own")
+        assert getattr(own, name) == "own"
+
+
+@pytest.mark.parametrize(("base", "arguments"), [(TrimmedError, (5,)), (ConflictError, ("text", 5))])
+def test_a_subclass_of_an_error_may_have_a_stream_of_its_own(base, arguments):
+    class Assigning(base):
+        def __init__(self):
+            self.stream = "own"
+            super().__init__(*arguments)
+
+    class ReadOnly(base):
+        stream = property(lambda _: "own")
+
+    for error in (Assigning(), ReadOnly(*arguments)):
+        assert (error.stream, str(error)) == ("own", str(base(*arguments)))
+
+
+def test_a_subclass_of_a_network_may_assign_settings_of_its_own():
+    class Configured(Network):
+        def __init__(self):
+            self.settings = "the application's"
+            super().__init__(memory_network().connect)
+
+    network = Configured()
+    with Acceptor.start(network, 1, [1]):
+        assert network.settings == "the application's"
+
+
+def test_a_copy_of_a_message_has_the_slots_of_its_subclass():
+    @dataclass(frozen=True, slots=True)
+    class Tagged(Prepare):
+        tag: str = ""
+
+    message = Tagged(*[1] * len(Prepare.__match_args__), tag="own")
+    assert copy.copy(message) == copy.deepcopy(message) == message
 
 
 def test_copying_a_subclass_of_a_decision_does_not_initialize_it_again():
