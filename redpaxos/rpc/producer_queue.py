@@ -44,6 +44,8 @@ log = logging.getLogger("redpaxos")
 
 _BATCH_BYTES = 512 * 1024
 _YIELD_SECONDS = 0.001
+_HELD_WARNING_SECONDS = 10.0
+_RESEND_ADVICE = "send them all without waiting for their futures, or skip them with resume()"
 
 
 class _Value(NamedTuple):
@@ -344,13 +346,19 @@ class ProducerQueue:
         """Wait for a value. Raises UnverifiedError if the held values cannot wait for value number `end_count`."""
         self._report_progress()
         deadline = self._loop.now + timeout
+        # Without a timeout, a program that waits for a held value's future would otherwise hang silently.
+        warn_at = self._loop.now + _HELD_WARNING_SECONDS if self._held else math.inf
         while not self.values:
             is_flushing = self._flushed is not None and not self._flushed.done()
             if self._held and (is_flushing or self._is_abandoned or self._loop.now >= deadline):
                 cause = "was flushed or closed" if self._loop.now < deadline else f"got no value for {timeout} s"
                 raise self._unverified(end_count, f"they share one digest, and the producer {cause} before the last")
+            if self._loop.now >= warn_at:
+                warn_at = math.inf
+                problem = "producer id %r needs its values up to number %d, to compare them with trimmed ones: %s"
+                log.warning(problem, self._id, end_count, _RESEND_ADVICE)
             self._wakeup = Reply()
-            await self._loop.wait(self._wakeup, deadline)
+            await self._loop.wait(self._wakeup, min(deadline, warn_at))
             self._wakeup = None
 
     def _confirm(self, value: _Value, entry: Entry) -> None:
@@ -389,9 +397,8 @@ class ProducerQueue:
             f"values {self._committed_count + 1} to {end_count} of producer id {self._id!r} are trimmed, and cannot be "
             f"compared with these values, because {reason}"
         )
-        advice = "send them all without waiting for their futures, or skip them with resume()"
         batch_id = self._record.batch_id(self._committed_count)
-        return UnverifiedError(f"{problem}; nothing was appended: {advice}", batch_id)
+        return UnverifiedError(f"{problem}; nothing was appended: {_RESEND_ADVICE}", batch_id)
 
     def _fail(self, error: Exception) -> None:
         """Fail the values of the current step with the error, and all later values with NotDoneError."""

@@ -1,5 +1,6 @@
 """A producer has one batch in flight, and its futures tell committed, not done and unknown apart."""
 
+import math
 from functools import partial
 
 import pytest
@@ -22,10 +23,10 @@ TIMEOUT = 10.0
 class Sender(Rig):
     """One producer, whose client knows the leader."""
 
-    def __init__(self):
+    def __init__(self, timeout=TIMEOUT):
         super().__init__()
         self.names("n1", "n1")
-        self.queue = ProducerQueue(self.engine, "p", None, TIMEOUT, is_id_generated=True)
+        self.queue = ProducerQueue(self.engine, "p", None, timeout, is_id_generated=True)
         self.run_pass(self.queue.open)
         self.futures = []
 
@@ -142,3 +143,13 @@ def test_values_that_end_inside_a_trimmed_batch_are_not_confirmed(is_flushed):
     else:
         sender.wait(TIMEOUT)
     assert sender.errors() == [type(None), UnverifiedError]
+
+
+def test_a_producer_without_a_timeout_says_once_why_its_futures_wait(caplog):
+    sender = Sender(math.inf)
+    sender.send(b"1", b"2")
+    sender.commit(*sender.batches(), *map(trimmed_value, trimmed_values((b"1", b"2", b"3"))))
+    sender.wait(30)
+    assert caplog.text.count("needs its values up to number 3") == 1
+    sender.send(b"3")
+    assert sender.errors() == [type(None)] * 3
