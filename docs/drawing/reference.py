@@ -1,8 +1,13 @@
-"""Generate the site's references from the code, as reStructuredText. conf.py writes them to docs/reference/."""
+"""Generate the references from the code.
+
+The site's pages are reStructuredText, which conf.py writes to docs/reference/. The tables of commands and metrics in
+docs/reference.md are committed: `python -m docs.drawing.reference` updates them.
+"""
 
 import inspect
 import re
 from collections.abc import Iterable, Iterator
+from pathlib import Path
 from textwrap import dedent, indent
 
 import click
@@ -14,6 +19,26 @@ from redpaxos.admin.status import ClusterStatus
 from redpaxos.cli import cli
 from redpaxos.gateway.serving import monitoring
 from redpaxos.node import metrics
+
+MANUAL_PAGE = Path(__file__).resolve().parent.parent / "reference.md"
+_GENERATED_TABLE = re.compile(r"^(<!-- generated: (.+) -->\n\n)(?:\|.*\n)+", re.MULTILINE)
+# Longer than any command's first sentence, so that Click does not shorten it.
+_SUMMARY_CHARACTERS = 200
+
+
+def main() -> None:
+    """Update the tables in docs/reference.md."""
+    MANUAL_PAGE.write_text(with_current_tables(MANUAL_PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+
+
+def with_current_tables(page: str) -> str:
+    """Return a Markdown page in which each table below a `generated` comment is generated again."""
+    tables = {
+        "commands": _markdown_table(("command", "what it does"), _command_rows(cli)),
+        "node metrics": _markdown_table(("metric", "type", "meaning"), _metric_rows(metrics.METRICS)),
+        "gateway metrics": _markdown_table(("metric", "type", "meaning"), _metric_rows(monitoring.METRICS)),
+    }
+    return _GENERATED_TABLE.sub(lambda found: found[1] + tables[found[2]], page)
 
 
 def pages() -> dict[str, str]:
@@ -27,6 +52,26 @@ def field_docs(kind: type) -> dict[str, str]:
     """Return the docstring of each field of a class, or an empty string if it has none."""
     docs = ModuleAnalyzer.for_module(kind.__module__).find_attr_docs()
     return {name: " ".join(docs.get((kind.__name__, name), ())).strip() for name in inspect.get_annotations(kind)}
+
+
+def _command_rows(group: click.Group, prefix: str = "") -> Iterator[tuple[str, ...]]:
+    for name, command in group.commands.items():
+        if command.hidden:
+            continue
+        if isinstance(command, click.Group):
+            yield from _command_rows(command, f"{prefix}{name} ")
+        else:
+            yield f"`{prefix}{name}`", command.get_short_help_str(_SUMMARY_CHARACTERS)
+
+
+def _metric_rows(table: dict[str, tuple[str, str, str]]) -> Iterator[tuple[str, ...]]:
+    for name, (kind, label, text) in table.items():
+        yield f"`{name}`", f"{kind}, by {label}" if label else kind, text
+
+
+def _markdown_table(header: tuple[str, ...], rows: Iterable[tuple[str, ...]]) -> str:
+    first, *others = (f"| {' | '.join(cells)} |\n" for cells in (header, *rows))
+    return first + "|---" * len(header) + "|\n" + "".join(others)
 
 
 def _api() -> Iterator[str]:
@@ -128,3 +173,7 @@ def _code(text: str) -> str:
 def _escaped(text: str) -> str:
     """Return plain text as one line in which only backquotes are markup."""
     return re.sub(r"(`[^`]+`)|[\\*|_:`]", lambda found: found[1] or f"\\{found[0]}", " ".join(text.split()))
+
+
+if __name__ == "__main__":
+    main()

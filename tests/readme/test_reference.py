@@ -3,6 +3,7 @@
 import inspect
 import re
 
+from docs.drawing.reference import with_current_tables
 from redpaxos import errors
 from redpaxos.cli import cli
 from redpaxos.cli.exit_codes import ExitCode, exit_code_of
@@ -65,13 +66,19 @@ def section(page, heading):
 def test_every_command_is_listed():
     groups = {name: getattr(command, "commands", [""]) for name, command in cli.commands.items() if not command.hidden}
     commands = {f"{name} {below}".strip() for name, group in groups.items() for below in group}
-    assert set(quoted(section("docs/reference.md", "Commands"))) == commands
+    assert {quoted(name)[0] for name, _ in table("docs/reference.md", "| command")} == commands
 
 
 def test_every_metric_is_listed():
-    of_nodes, _, of_gateways = section("docs/reference.md", "Metrics").partition("A gateway's")
-    assert set(quoted(of_nodes)) == {metrics.PREFIX, "/metrics", *metrics.METRICS}
-    assert set(quoted(of_gateways)) == {monitoring.PREFIX, *monitoring.METRICS}
+    listed = [quoted(name)[0] for name, _, _ in table("docs/reference.md", "| metric")]
+    assert listed == [*metrics.METRICS, *monitoring.METRICS]
+    assert {metrics.PREFIX, monitoring.PREFIX} <= set(quoted(section("docs/reference.md", "Metrics")))
+
+
+def test_the_lines_of_commands_and_metrics_are_those_of_the_code():
+    page = read("docs/reference.md")
+    assert with_current_tables(page) == page, "python -m docs.drawing.reference updates the tables"
+    assert with_current_tables(page.replace("Open client sessions.", "Sessions.")) == page
 
 
 def test_every_setting_is_listed_with_its_default():
