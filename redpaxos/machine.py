@@ -22,6 +22,15 @@ or attrs object in a field.
 - Write `self.__class__`, not `type(self)`, which may be a subclass that tracks field access.
 - A node refuses a class with a missing annotation, and names the field or method.
 - Loading a row runs `__post_init__` only to derive attributes that are not stored. Stored values always win.
+- If a call changes a class attribute, which is not stored, the first of these rules that applies decides the outcome:
+
+  1. A call that advanced an iterator, as `next(self.ids)` does, is rejected.
+  2. A call that also changed a field succeeds with a warning.
+  3. A call that overwrote a value or an existing entry is rejected.
+  4. A call that returned something other than None succeeds with a warning.
+  5. A call that only filled a memo table succeeds with a warning (see below).
+  6. Any other call is rejected.
+
 - Annotate a memo table as `ClassVar`, and also a queue that another thread uses. Without the annotation, the attribute
   is checked for changes after each call, and a change causes a warning or a rejection. Once a table has caused a
   warning and has over 1,000 items, only its size is compared. The warning stays in `status` until the node restarts.
@@ -48,6 +57,10 @@ or attrs object in a field.
   selects among literals may also read `os.environ`, `sys`, `platform` and the host name. Any other value is stored, and
   so is a field annotated as `Annotated[..., "stored"]`. Without the source file, only None, booleans, enum members,
   integers below 100,000 and sequences or sets of these count as literals.
+- A literal may reach the field through any assignments and imports, including `from settings import *`. If an `if` or
+  a `try` selects the value, every branch must assign a literal, and the condition may not call your own functions. If
+  the condition reads `os.environ`, give all hosts the same environment.
+- Once a field has been stored, only `ClassVar`, or `Final` with an immutable literal, makes it follow the code again.
 - A `Fraction` or a `Path` cannot be stored, so a field of these types must be a `Final` or upper-case literal.
 - A row may have stored attributes that the current code does not declare. They are kept in a copy made by `replace()`,
   `evolve()`, `copy()` or `deepcopy()`. To see those copies, the node wraps the constructor and the copy methods of that
