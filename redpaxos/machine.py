@@ -13,15 +13,15 @@ A low-level state machine, which has the six methods of `Machine`, takes opaque 
 call() raises the same errors as writes to the key-value store, and ask() the same as reads (redpaxos/kv.py). If the
 machine itself raises, call() raises CommandRaisedError, and ask() raises RejectedError.
 
-docs/state-machines.md has the main rules for a replicated class. The rare cases follow. A *row* is a dataclass, Struct
-or attrs object in a field.
+docs/state-machines.md has the main rules for a replicated class. The rare cases follow. A *record* is a dataclass,
+Struct or attrs object in a field. The implementation calls it a row.
 
 **Methods and state**
 
 - Calls run on the class's own thread, so a slow method delays only its own class.
 - Write `self.__class__`, not `type(self)`, which may be a subclass that tracks field access.
 - A node refuses a class with a missing annotation, and names the field or method.
-- Loading a row runs `__post_init__` only to derive attributes that are not stored. Stored values always win.
+- Loading a record runs `__post_init__` only to derive attributes that are not stored. Stored values always win.
 - If a call changes a class attribute, which is not stored, the first of these rules that applies decides the outcome:
 
   1. A call that advanced an iterator, as `next(self.ids)` does, is rejected.
@@ -45,15 +45,15 @@ or attrs object in a field.
 **Schema changes**
 
 - Default arguments come from the version of the class that the leader runs.
-- A new row attribute with a factory, such as `uuid4`, is stored by the first write that uses the row. Until then, reads
-  that depend on it are rejected.
+- A new record attribute with a factory, such as `uuid4`, is stored by the first write that uses the record. Until then,
+  reads that depend on it are rejected.
 - A new `NotRequired` key of a `TypedDict` is missing from existing values, and is kept after a rollback.
 - A new item of a `NamedTuple` or an `array_like` Struct gets its default. After a rollback, values that have it are
   unreadable.
 - An immutable `Final` literal always takes its value from the current code. Other `Final` or upper-case literals follow
   the code until they are stored, which happens when a method changes them. Literals may use operators, comprehensions,
   pure built-ins, `math`, constants of the standard library, `Decimal`, `Fraction`, `Path` without its file operations,
-  dates, enums, rows without `__post_init__`, and names of other literals, including imported ones. A condition that
+  dates, enums, records without `__post_init__`, and names of other literals, including imported ones. A condition that
   selects among literals may also read `os.environ`, `sys`, `platform` and the host name. Any other value is stored, and
   so is a field annotated as `Annotated[..., "stored"]`. Without the source file, only None, booleans, enum members,
   integers below 100,000 and sequences or sets of these count as literals.
@@ -62,11 +62,11 @@ or attrs object in a field.
   the condition reads `os.environ`, give all hosts the same environment.
 - Once a field has been stored, only `ClassVar`, or `Final` with an immutable literal, makes it follow the code again.
 - A `Fraction` or a `Path` cannot be stored, so a field of these types must be a `Final` or upper-case literal.
-- A row may have stored attributes that the current code does not declare. They are kept in a copy made by `replace()`,
-  `evolve()`, `copy()` or `deepcopy()`. To see those copies, the node wraps the constructor and the copy methods of that
-  row's class. For a Struct, it rebinds `msgspec.structs.replace` to an equivalent Python function.
-- In a field that is a dict, list or set, an unreadable row does not affect the other rows. In any other field, it makes
-  the whole field unreadable. A field whose rows are all unreadable is also unreadable as a whole.
+- A record may have stored attributes that the current code does not declare. They are kept in a copy made by
+  `replace()`, `evolve()`, `copy()` or `deepcopy()`. To see those copies, the node wraps the constructor and the copy
+  methods of that record's class. For a Struct, it rebinds `msgspec.structs.replace` to an equivalent Python function.
+- In a field that is a dict, list or set, an unreadable record does not affect the other records. In any other field, it
+  makes the whole field unreadable. A field whose records are all unreadable is also unreadable as a whole.
 - A node that cannot import the class, or refuses it, starts only if the node has already stored changes made by the
   class. Keys and locks keep working. If no node can run the class, its calls are rejected. A standby worker notices the
   error only when it takes over. A node that cannot load a low-level state machine never starts.
