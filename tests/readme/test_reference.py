@@ -94,7 +94,7 @@ def test_the_settings_that_other_pages_name_exist_and_have_the_values_given():
     # The names of metrics look the same.
     text = "".join(read(page) for page in PAGES if page != "docs/monitoring.md")
     text = text.replace(section("docs/reference.md", "Metrics"), "")
-    assert set(re.findall(r"`(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(SETTING_NAMES)
+    assert set(re.findall(r"`(?!redpaxos_)(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(SETTING_NAMES)
     assert [
         name
         for name, value in re.findall(r"`(\w+_seconds)` \(([\d.]+)\)", text)
