@@ -45,6 +45,7 @@ from typing import Any, Self, cast
 
 from msgspec.structs import replace
 
+from redpaxos.actors.roles import Acceptor, Learner, Proposer
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.textbook.advice import explanation, reword, reworded
@@ -52,7 +53,6 @@ from redpaxos.actors.textbook.interception import Interceptor
 from redpaxos.actors.textbook.link import Link, LinkedTransport
 from redpaxos.actors.textbook.member import Member, name_of
 from redpaxos.actors.textbook.messages import Accept, Accepted, Decided, Message, Nack, Prepare, Promise
-from redpaxos.actors.textbook.roles import Acceptor, Learner, Proposer
 from redpaxos.actors.textbook.runtime import ChangedSettings, Directory
 from redpaxos.admin.health import Health
 from redpaxos.channels.names import Channels

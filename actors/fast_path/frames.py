@@ -1,8 +1,8 @@
 """Select the payloads that may bypass the event loop."""
 
 from redpaxos.actors.fast_path.known_senders import KnownSenders
+from redpaxos.actors.incoming.timers import Timers
 from redpaxos.actors.outgoing.outbox import Outbox
-from redpaxos.actors.timers import Timers
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG

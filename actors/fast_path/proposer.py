@@ -7,9 +7,9 @@ from collections.abc import Callable
 
 from redpaxos.actors.fast_path.frames import FastPath
 from redpaxos.actors.fast_path.known_senders import KnownSenders
+from redpaxos.actors.incoming.timers import Timers
 from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.actors.published.intake import JsonIntake
-from redpaxos.actors.timers import Timers
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.fast_path import LeaderFastPath, Request

@@ -7,6 +7,7 @@
 
 Components
     opening         checks a store before it is used
+    membership      records the members in a node's stores before it starts
     database        writes records to SQLite, and reads rows
     schema          one table per record type, and a checksum in every row
     totals          the sum of each table's checksums, which reveals a stale page

@@ -1,6 +1,5 @@
-"""The acceptor, proposer and learner that an application starts, subclasses and calls as Pykka actors.
+"""The parts of the Acceptor, Proposer and Learner in actors/roles.py, which an application starts and subclasses.
 
-roles         Acceptor, Proposer and Learner
 member        their base class: start, on_receive, stop
 messages      Prepare, Accept and the other messages that arrive in on_receive
 inbox         Pykka's inbox, with a limit for messages from the network

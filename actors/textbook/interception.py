@@ -10,11 +10,11 @@ from collections.abc import Iterable
 from concurrent.futures import Future
 from functools import partial
 
-from redpaxos.actors.acceptor import AcceptorCycle
-from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.cycles.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.cycle import Cycle
+from redpaxos.actors.cycles.learner import LearnerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.incoming.mailbox import Item
-from redpaxos.actors.learner import LearnerCycle
-from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.textbook import messages
 from redpaxos.actors.textbook.advice import reword
 from redpaxos.actors.textbook.inbox import Inbox

@@ -1,7 +1,7 @@
 """The background check of a store, and the repair of damaged copies of chosen values.
 
-Each actor scrubs its own store. The actor runs these components directly (actors/scrub_driver.py), outside any Paxos
-group. They therefore work without a leader, and before the store is allowed to vote. The safety argument is in
+Each actor scrubs its own store. The actor runs these components directly (actors/cycles/scrub_driver.py), outside any
+Paxos group. They therefore work without a leader, and before the store is allowed to vote. The safety argument is in
 docs/internals/protocol.md#scrubbing-and-repair.
 
 scrubber        checks every row within `scrub_seconds`, in small steps

@@ -19,7 +19,7 @@ import time
 from collections.abc import Callable
 from contextlib import closing
 
-from redpaxos.actors.membership import BannedStoreError, NotAMemberError, ReplacedMemberError, joined_membership
+from redpaxos.actors.storage.membership import BannedStoreError, NotAMemberError, ReplacedMemberError, joined_membership
 from redpaxos.admin.members.changes import Reports, decided_members, join, reported_members
 from redpaxos.admin.members.waiting import WaitingNode
 from redpaxos.admin.report import read_reports

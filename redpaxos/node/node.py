@@ -21,7 +21,7 @@ from functools import partial
 from random import Random
 from typing import Any, Self
 
-from redpaxos.actors.actor import NodeActorRef
+from redpaxos.actors.node_actor import NodeActorRef
 from redpaxos.actors.storage.base import Storage, StorageError
 from redpaxos.actors.storage.guard import NOT_INHERITED
 from redpaxos.client import Client

@@ -2,9 +2,9 @@
 
 from collections import Counter
 
-from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.incoming.mailbox import LocalDelivery
-from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.context import STANDARD_MACHINES

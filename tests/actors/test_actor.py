@@ -8,12 +8,12 @@ from queue import SimpleQueue
 import pykka
 import pytest
 
-from redpaxos.actors.actor import RoleActor
 from redpaxos.actors.incoming.mailbox import Mailbox
+from redpaxos.actors.node_actor import RoleActor
 from redpaxos.support.threads import OWN_FLAG
 
 ROOT = Path(__file__).resolve().parents[2]
-ACTOR = ROOT / "actors/actor.py"
+ACTOR = ROOT / "actors/node_actor.py"
 TEXTBOOK = ROOT / "actors/textbook"
 DEADLINE_SECONDS = 30
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.cycles.cycle import Cycle
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, StartTimer
 from redpaxos.paxos.hooks import Flushing

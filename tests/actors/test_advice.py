@@ -4,9 +4,9 @@ from pathlib import Path
 
 import pytest
 
-from redpaxos.actors.membership import check_members
 from redpaxos.actors.storage.base import StoreMismatchError
 from redpaxos.actors.storage.error_messages import damaged
+from redpaxos.actors.storage.membership import check_members
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import StaleStoreError

@@ -1,6 +1,6 @@
 """A learner that is cut off only from the leader learns from other nodes."""
 
-from redpaxos.actors.learner import LearnerCycle
+from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.channels.names import LEARNER_SUFFIX
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.published.queue import JsonQueue
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import decode_batch

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 
 from redpaxos.actors.incoming.mailbox import Mailbox, TimerExpiry
-from redpaxos.actors.timers import Timers
+from redpaxos.actors.incoming.timers import Timers
 from redpaxos.paxos.effects import CancelTimer, StartTimer
 
 

@@ -4,11 +4,11 @@ import itertools
 
 import pytest
 
-from redpaxos.actors.acceptor import AcceptorCycle
-from redpaxos.actors.cycle import Cycle
-from redpaxos.actors.membership import ReplacedMemberError, check_members, joined_membership, latest_members
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.cycle import Cycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StoreMismatchError
+from redpaxos.actors.storage.membership import ReplacedMemberError, check_members, joined_membership, latest_members
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch

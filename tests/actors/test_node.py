@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError, StoreMismatchError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.wiring import Wiring

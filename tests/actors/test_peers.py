@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.acceptor import AcceptorCycle
-from redpaxos.actors.cycle import Cycle
-from redpaxos.actors.learner import LearnerCycle
-from redpaxos.actors.membership import check_peer_stores
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.cycle import Cycle
+from redpaxos.actors.cycles.learner import LearnerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StoreMismatchError
+from redpaxos.actors.storage.membership import check_peer_stores
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch

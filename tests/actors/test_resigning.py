@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.messages.leadership import Ready, Resigned

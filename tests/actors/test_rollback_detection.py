@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.actors.membership import BannedStoreError, check_peer_stores
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
+from redpaxos.actors.storage.membership import BannedStoreError, check_peer_stores
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.groups import LOG, decree_group

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.learner import LearnerCycle
+from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch

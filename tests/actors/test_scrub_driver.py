@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from redpaxos.actors.scrub_driver import ScrubDriver
+from redpaxos.actors.cycles.scrub_driver import ScrubDriver
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.repair import AskCopy
 from redpaxos.paxos.replica.truncation import REPORT_AGAIN

@@ -2,10 +2,10 @@
 
 import pytest
 
-from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.learner import LearnerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.incoming.rejections import Rejections
-from redpaxos.actors.learner import LearnerCycle
-from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch

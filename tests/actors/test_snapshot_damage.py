@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from redpaxos.actors.learner import LearnerCycle
+from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.actors.storage.snapshot_file import DiskSnapshotFile
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch

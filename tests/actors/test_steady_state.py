@@ -4,11 +4,11 @@ import threading
 
 import pytest
 
-from redpaxos.actors.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.learner import LearnerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.fast_path.entrance import Entrance
 from redpaxos.actors.incoming.mailbox import Failure, Mailbox
-from redpaxos.actors.learner import LearnerCycle
-from redpaxos.actors.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS
 from redpaxos.paxos.ballot import END_SLOT, Ballot

@@ -9,10 +9,10 @@ from collections.abc import Callable
 from random import Random
 from typing import Any
 
-from redpaxos.actors.acceptor import AcceptorCycle
-from redpaxos.actors.cycle import Cycle
-from redpaxos.actors.learner import LearnerCycle
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.cycle import Cycle
+from redpaxos.actors.cycles.learner import LearnerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import ACCEPTORS

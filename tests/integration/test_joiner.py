@@ -5,7 +5,7 @@ from types import SimpleNamespace
 import msgspec
 import pytest
 
-from redpaxos.actors.membership import ReplacedMemberError
+from redpaxos.actors.storage.membership import ReplacedMemberError
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.health import Health
 from redpaxos.admin.members.waiting import waiting_warnings

@@ -156,7 +156,7 @@ def test_a_client_that_waits_for_a_decree_repeats_its_request(
         return effects
 
     monkeypatch.setattr(LogPageHandler, "handle", spy)
-    monkeypatch.setattr("redpaxos.actors.active_groups._ROLE_GROUP_COUNT", 4)
+    monkeypatch.setattr("redpaxos.actors.cycles.active_groups._ROLE_GROUP_COUNT", 4)
     with (
         chronicle.client(MemoryTransport(hub), "test", node="n2") as reader,
         chronicle.client(MemoryTransport(hub), "test") as client,

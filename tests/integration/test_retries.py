@@ -18,12 +18,12 @@ import pytest
 import redpaxos
 import redpaxos.asyncio
 from redpaxos import AddressError, NodeFailedError
+from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.actors.incoming.mailbox import Mailbox
-from redpaxos.actors.learner import LearnerCycle
-from redpaxos.actors.membership import BannedStoreError, NotAMemberError
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.database import Database
 from redpaxos.actors.storage.journaled import JournalStorage
+from redpaxos.actors.storage.membership import BannedStoreError, NotAMemberError
 from redpaxos.node import Node, NodeConfig, disk_stores, incarnation, retries, stores
 from redpaxos.paxos.errors import (
     DamagedStateError,

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.node_events import NodeEvents
+from redpaxos.actors.cycles.node_events import NodeEvents
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Following
 from tests.actors.stage import Stage

@@ -6,7 +6,7 @@ import threading
 import pytest
 
 from redpaxos import ConflictError, NotDoneError, OutcomeUnknownError
-from redpaxos.actors.request_log import RequestLog
+from redpaxos.actors.metering.request_log import RequestLog
 from redpaxos.paxos.effects import Announcement
 from redpaxos.testing import LocalCluster
 from tests.integration.cluster import eventually

@@ -4,7 +4,7 @@ import threading
 
 import pytest
 
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.admin.health import Health
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig, disk_stores

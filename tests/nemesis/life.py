@@ -18,10 +18,10 @@ from pathlib import Path
 from random import Random
 from typing import Any
 
-from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.cycles.cycle import Cycle
 from redpaxos.actors.incoming.mailbox import Mailbox
-from redpaxos.actors.membership import check_members, check_peer_stores
 from redpaxos.actors.storage.base import Storage, StorageError
+from redpaxos.actors.storage.membership import check_members, check_peer_stores
 from redpaxos.actors.wiring import Host, Wiring
 from redpaxos.channels.names import Channels
 from redpaxos.node.config import NodeConfig

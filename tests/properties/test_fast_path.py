@@ -11,8 +11,8 @@ from zlib import crc32
 
 import pytest
 
-from redpaxos.actors.acceptor import AcceptorCycle
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.channels.names import OTHER_ACCEPTORS
 from redpaxos.paxos.assembly import assemble_acceptor, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot

@@ -24,8 +24,12 @@ _SMALL_VALUES = {
     ("redpaxos.actors.active_groups", "_ROLE_GROUP_COUNT"): (1, 4),
 }
 
-# Saved plans may name a module by its former path.
-_MOVED_MODULES = {"redpaxos.actors.base": "redpaxos.actors.cycle"}
+# Plans are saved, so they keep naming a module by its former path.
+_MOVED_MODULES = {
+    "redpaxos.actors.base": "redpaxos.actors.cycles.cycle",
+    "redpaxos.actors.cycle": "redpaxos.actors.cycles.cycle",
+    "redpaxos.actors.active_groups": "redpaxos.actors.cycles.active_groups",
+}
 
 # These two may prevent progress. A learner drops votes beyond its horizon, so with a low one the leader has to send its
 # proposals again. An actor that takes one message in each cycle cannot keep up if a cycle takes time.

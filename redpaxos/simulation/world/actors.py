@@ -9,7 +9,7 @@ from functools import cache, partial
 from random import Random
 from typing import Any, Protocol
 
-from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.cycles.cycle import Cycle
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.effects import ACCEPTORS, Effects

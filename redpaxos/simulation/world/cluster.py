@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Sequence
 
-from redpaxos.actors.acceptor import AcceptorCycle
-from redpaxos.actors.cycle import Cycle
-from redpaxos.actors.learner import LearnerCycle
-from redpaxos.actors.proposer import ProposerCycle
+from redpaxos.actors.cycles.acceptor import AcceptorCycle
+from redpaxos.actors.cycles.cycle import Cycle
+from redpaxos.actors.cycles.learner import LearnerCycle
+from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.errors import MalformedError

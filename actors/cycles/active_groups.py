@@ -6,7 +6,7 @@ All durable state of a role group is in the store, so an idle group can be evict
 from collections import Counter, OrderedDict
 from collections.abc import Iterable
 
-from redpaxos.actors.timers import Timers
+from redpaxos.actors.incoming.timers import Timers
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Learned, Record, Voted
 

@@ -5,7 +5,7 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
-from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.cycles.cycle import Cycle
 from redpaxos.actors.fast_path.decrees import answer_as_learner
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.wiring import Wiring

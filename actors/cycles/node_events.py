@@ -4,7 +4,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from redpaxos.actors.class_threads import ClassThreads
+from redpaxos.actors.incoming.class_threads import ClassThreads
 from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.wiring import Wiring

@@ -6,8 +6,8 @@ Like a role, the detector (paxos/rollback_detection/detector.py) is pure. It sta
 from collections.abc import Callable
 
 from redpaxos.actors.incoming.rejections import Rejections
+from redpaxos.actors.incoming.timers import Timers
 from redpaxos.actors.outgoing.outbox import Outbox
-from redpaxos.actors.timers import Timers
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.groups import LOG

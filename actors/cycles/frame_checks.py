@@ -11,11 +11,11 @@ A repeat (a short frame that refers to an earlier one) is first expanded to its 
 Once a frame has passed, its sender becomes a *known sender*. The next frame of that sender can skip these checks.
 """
 
+from redpaxos.actors.cycles.rollback_driver import RollbackDriver
 from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.actors.incoming.loopback import LoopbackCheck
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.outgoing.outbox import Outbox
-from redpaxos.actors.rollback_driver import RollbackDriver
 from redpaxos.actors.wiring import Wiring
 from redpaxos.channels.names import Channels
 from redpaxos.channels.sequence_numbers import DuplicateFilter

@@ -17,7 +17,7 @@ from typing import Any, cast
 import pykka
 from pykka.messages import ProxyCall, ProxyGetAttr
 
-from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.cycles.cycle import Cycle
 from redpaxos.actors.incoming.mailbox import Mailbox
 from redpaxos.support.threads import AdoptedThread
 

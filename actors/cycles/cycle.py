@@ -8,7 +8,8 @@ Two things happen after sending:
   on disk. In the steady state (paxos/role_group.py), lazy records from many cycles are written in one batch.
 - Work that the roles have deferred is executed. Each unit of work is written and sent separately.
 
-The event loop has no thread of its own. actor.py and the simulator call start(), run(), and then stop() or fail().
+The event loop has no thread of its own. actors/node_actor.py and the simulator call start(), run(), and then stop() or
+fail().
 """
 
 import contextlib
@@ -20,21 +21,21 @@ from typing import Any, assert_never
 
 import msgspec
 
-from redpaxos.actors.active_groups import ActiveGroups
+from redpaxos.actors.cycles.active_groups import ActiveGroups
+from redpaxos.actors.cycles.frame_checks import FrameChecks
+from redpaxos.actors.cycles.node_events import NODE_EVENTS, NodeEvents
+from redpaxos.actors.cycles.rollback_driver import ROLLBACK_GROUP, RollbackDriver
+from redpaxos.actors.cycles.scrub_driver import SCRUB_TIMERS, ScrubDriver
 from redpaxos.actors.fast_path.acceptor import FLUSHED_SLOTS
 from redpaxos.actors.fast_path.decrees import AnswerDecree, decline
 from redpaxos.actors.fast_path.entrance import Entrance
 from redpaxos.actors.fast_path.known_senders import KnownSenders
-from redpaxos.actors.frame_checks import FrameChecks
 from redpaxos.actors.incoming.mailbox import Failure, Inspection, Item, LocalDelivery, TimerExpiry
 from redpaxos.actors.incoming.rejections import Rejections
+from redpaxos.actors.incoming.timers import Timers
 from redpaxos.actors.metering.meter import REQUESTS
-from redpaxos.actors.node_events import NODE_EVENTS, NodeEvents
 from redpaxos.actors.outgoing.outbox import Outbox
-from redpaxos.actors.rollback_driver import ROLLBACK_GROUP, RollbackDriver
-from redpaxos.actors.scrub_driver import SCRUB_TIMERS, ScrubDriver
 from redpaxos.actors.storage.base import StorageError
-from redpaxos.actors.timers import Timers
 from redpaxos.actors.wiring import Wiring
 from redpaxos.channels.request_lines import logger as request_logger
 from redpaxos.channels.sequence_numbers import SequenceCounter

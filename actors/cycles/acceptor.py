@@ -4,8 +4,8 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any
 
-from redpaxos.actors.active_groups import ActiveGroups
-from redpaxos.actors.cycle import Cycle
+from redpaxos.actors.cycles.active_groups import ActiveGroups
+from redpaxos.actors.cycles.cycle import Cycle
 from redpaxos.actors.fast_path.acceptor import AcceptorFastPath
 from redpaxos.actors.fast_path.decrees import answer_as_acceptor
 from redpaxos.actors.wiring import Wiring

@@ -5,10 +5,10 @@ from collections import deque
 from functools import partial
 from typing import Any
 
+from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.actors.fast_path.decrees import answer_as_proposer
 from redpaxos.actors.fast_path.proposer import ProposerFastPath
 from redpaxos.actors.incoming.decree_queue import DecreeQueue
-from redpaxos.actors.learner import LearnerCycle
 from redpaxos.actors.published.intake import JsonIntake
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.assembly import assemble_proposer
