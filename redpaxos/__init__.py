@@ -32,11 +32,9 @@ Inside
     admin/         what operators do: health, members, backups
     tracing/       shows the protocol: events, lines and sequence diagrams
     gateway/       serves Redis clients, for `redpaxos gateway run`
-    config         reads options and secrets, from the environment and the configuration file
+    config/        reads options and secrets, from the environment and the configuration file
     raised         reconstructs a replicated class's exception for the caller
     iteration      keeps a watch or another iteration from ending silently after an exception
-    invalid        explains why a value has the wrong type
-    variables      warns of unknown environment variables
     support/       the lowest layer: helpers for durations, signatures, threads and text
     version        the version of the package, which is `redpaxos.__version__`
     cli/           the command line

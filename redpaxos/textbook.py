@@ -57,6 +57,7 @@ from redpaxos.actors.textbook.runtime import ChangedSettings, Directory
 from redpaxos.admin.health import Health
 from redpaxos.channels.names import Channels
 from redpaxos.client import Client, thread_of
+from redpaxos.config.variables import warn_of_unknown_variables
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, NodeFailedError, NotDoneError, OutcomeUnknownError, UndecidedError
 from redpaxos.iteration import Iteration
@@ -76,7 +77,6 @@ from redpaxos.transport.custom import PubSub, completed
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.shared import SharedTransport
-from redpaxos.variables import warn_of_unknown_variables
 
 __all__ = [
     "Accept",

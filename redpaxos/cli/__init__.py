@@ -50,7 +50,7 @@ from redpaxos.cli.commands.status import status
 from redpaxos.cli.completion import BashCompletion
 from redpaxos.cli.exit_codes import OneLineGroup, open_closed_streams, say
 from redpaxos.cli.variables import command_variables
-from redpaxos.variables import command_line_warnings
+from redpaxos.config.variables import command_line_warnings
 from redpaxos.version import __version__
 
 COMMANDS_BY_TASK: dict[str, tuple[click.Command, ...]] = {

@@ -16,7 +16,6 @@ from redpaxos.actors.storage.system import require_disk_stores
 from redpaxos.client.environment import Target
 from redpaxos.config import expand_home, given_arguments, parsed_option, read_options, with_arguments
 from redpaxos.errors import AddressError, NodeFailedError, RejectedError
-from redpaxos.invalid import why_invalid
 from redpaxos.node.config import NodeConfig, settings_as_numbers
 from redpaxos.node.node import Node
 from redpaxos.node.retries import is_fault_of_host
@@ -29,6 +28,7 @@ from redpaxos.paxos.machines.classes.replicated import missing_class, require_lo
 from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.published.channels import check_machine
 from redpaxos.paxos.settings import Settings
+from redpaxos.rpc.invalid import why_invalid
 from redpaxos.rpc.thread import AFTER_LAST_UNLOCK
 from redpaxos.support.durations import to_seconds
 from redpaxos.transport.base import TransportUrlError

@@ -10,6 +10,7 @@ The caller's side
     hidden_keys  leaves the records of producers out of listings and watches
     handles      what the parts of a client use to send operations, queries and status requests
     arguments    validates proposed values, ids and names
+    invalid      explains why a value has the wrong type
     keywords     suggests a fix for an unknown keyword argument
     reprs        the repr of clients, locks and recipes
     kv_messages  validates and encodes the arguments of key-value calls

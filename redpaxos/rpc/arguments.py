@@ -12,13 +12,13 @@ from msgspec import Raw
 
 from redpaxos.decisions import EPOCH, MILLISECOND
 from redpaxos.errors import RejectedError
-from redpaxos.invalid import why_invalid
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.published.channels import check_id, check_json, why_not_text
 from redpaxos.paxos.published.streams import check_stream
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
+from redpaxos.rpc.invalid import why_invalid
 
 _SENT_BYTES = FRAME_BYTES // 2
 """The maximum size of the content that a client sends."""

@@ -7,7 +7,6 @@ import msgspec
 from msgspec.structs import astuple, replace
 
 from redpaxos.errors import RejectedError
-from redpaxos.invalid import why_invalid
 from redpaxos.paxos.machines.kv.messages import (
     LONGEST_TTL_SECONDS,
     Add,
@@ -37,6 +36,7 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.paxos.machines.kv.traits import Traits, traits_of
 from redpaxos.paxos.published.channels import why_not_text
 from redpaxos.rpc.arguments import WrongTypeError, check_type
+from redpaxos.rpc.invalid import why_invalid
 from redpaxos.support.durations import to_seconds
 
 KEY_LENGTH = 1024

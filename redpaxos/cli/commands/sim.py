@@ -185,7 +185,7 @@ def shrink(*, seed: int, scheduler: str, budget: int, save: Path | None, page: P
 
 def _load_plan(path: Path) -> "Plan":
     """Read the --plan file, and report any problem as a usage error of that option."""
-    from redpaxos.invalid import struct_from_json
+    from redpaxos.rpc.invalid import struct_from_json
     from redpaxos.simulation.scenarios.plan import Plan
 
     try:

@@ -12,7 +12,7 @@ from enum import StrEnum
 
 import msgspec
 
-from redpaxos.invalid import struct_from_json
+from redpaxos.rpc.invalid import struct_from_json
 
 Scalar = None | bool | int | str
 Input = tuple[Scalar, ...]

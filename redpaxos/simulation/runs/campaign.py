@@ -18,7 +18,7 @@ from typing import TypeVar
 import msgspec
 from msgspec import Struct, field
 
-from redpaxos.invalid import struct_from_json
+from redpaxos.rpc.invalid import struct_from_json
 from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import WALK

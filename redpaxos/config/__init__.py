@@ -13,6 +13,8 @@ line's long option names, written with dashes or underscores. It can also have a
 
 One file serves nodes and clients, and each reads only the keys that apply to it. An unknown key is an error, because it
 is usually misspelled.
+
+variables  warns of unknown environment variables
 """
 
 import errno
@@ -28,12 +30,13 @@ from typing import Any
 import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
+from redpaxos.config.variables import warn_of_unknown_variables
 from redpaxos.errors import AddressError, RejectedError
-from redpaxos.invalid import why_invalid
 from redpaxos.paxos.aliases import ALIASES, alias_conflict, name_with_alias, resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
+from redpaxos.rpc.invalid import why_invalid
 from redpaxos.support.text import (
     DURATION_EXAMPLES,
     SIZE_EXAMPLES,
@@ -46,7 +49,6 @@ from redpaxos.support.text import (
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.open import Servers
 from redpaxos.transport.passwords import in_utf8, warn_of_spaces
-from redpaxos.variables import warn_of_unknown_variables
 
 # The spellings of a boolean in an environment variable, the same as click's.
 _FLAGS = {
