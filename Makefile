@@ -4,7 +4,7 @@ PYTHON ?= python3
 VENV ?= .venv
 BIN := $(VENV)/bin
 COMPOSE := docker compose -f docker/compose.yaml
-# These tests must cover every branch of paxos/. They run in a separate process, because coverage slows tests down.
+# These tests must cover every branch of paxos/ and redpaxos/classes/. They run in a separate process, because coverage slows tests down.
 COVERING := tests/unit $(addprefix tests/properties/test_,kv_claims.py kv_together.py decree_fast_path.py fast_path.py)
 # pytest would load our plugin, and with it paxos/errors.py, before coverage starts.
 COVERAGE := -p no:redpaxos.simulation.pytest_plugin --cov --cov-report=term-missing:skip-covered

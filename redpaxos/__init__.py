@@ -33,7 +33,7 @@ Inside
     tracing/       shows the protocol: events, lines and sequence diagrams
     gateway/       serves Redis clients, for `redpaxos gateway run`
     config/        reads options and secrets, from the environment and the configuration file
-    raised         reconstructs a replicated class's exception for the caller
+    classes/       replicated classes
     iteration      keeps a watch or another iteration from ending silently after an exception
     support/       the lowest layer: helpers for durations, signatures, threads and text
     version        the version of the package, which is `redpaxos.__version__`

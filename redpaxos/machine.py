@@ -84,8 +84,8 @@ from typing import Any, TypeVar, cast
 
 import msgspec
 
-from redpaxos.errors import CommandRaisedError, NotDoneError, RedpaxosError, RejectedError
-from redpaxos.paxos.machines.classes.replicated import (
+from redpaxos.classes.raised import also, copy_of
+from redpaxos.classes.replicated import (
     Answer,
     Method,
     NoResult,
@@ -95,9 +95,9 @@ from redpaxos.paxos.machines.classes.replicated import (
     read,
     split_warnings,
 )
+from redpaxos.errors import CommandRaisedError, NotDoneError, RedpaxosError, RejectedError
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.releases import CHANGES_RELEASE, RAISED_RELEASE
-from redpaxos.raised import also, copy_of
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 from redpaxos.rpc.handles import QueryClient, SessionHandle
 from redpaxos.rpc.reads import Consistency

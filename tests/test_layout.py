@@ -52,6 +52,10 @@ PLANTED_IMPORTS = (
     ("paxos.election.planted", "redpaxos.paxos.requests", "paxos"),
     ("paxos.storage.planted", "redpaxos.paxos.values", "paxos"),
     *(("paxos.impure", module, "pure") for module in IMPURE),
+    ("classes.impure", "threading", "pure"),
+    *((f"{part}.class_user", "redpaxos.classes", "core") for part in PARTS),
+    ("actors.lock_user", "redpaxos.locks", "core"),
+    *(("paxos.inspecting", module, "inspection") for module in ("ast", "dis")),
 )
 
 

@@ -1,9 +1,9 @@
 """Replicated state machines.
 
 port        the interface that every machine implements
+class_port  the further interface of a replicated class, which redpaxos/classes/ implements
 checksums   detects corruption of the keys and classes in memory
 raised      represents a machine's exception as the result of a command
 loading     saves users' machines for a backup, and loads them into a new cluster
 kv/         the key-value store
-classes/    replicated classes: a user's plain Python class as a state machine
 """

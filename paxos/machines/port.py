@@ -15,7 +15,6 @@ from functools import partial
 from typing import Protocol, cast, runtime_checkable
 
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.raised import Raised, is_fault_of_node
 from redpaxos.paxos.releases import RAISED_RELEASE
 
@@ -228,27 +227,28 @@ class _WatchAll:
         del self._waiters[waiter]
 
 
-_METHODS = ("execute", "query", "digest", "snapshot", "restore", "waiter")
+METHODS = ("execute", "query", "digest", "snapshot", "restore", "waiter")
+
+
+def missing_methods(instance: object) -> list[str]:
+    """Return the methods of Machine that an object lacks."""
+    return [method for method in METHODS if not callable(getattr(instance, method, None))]
+
+
+def why_incomplete(name: str, missing: list[str]) -> str:
+    """Return the error message for a state machine that lacks these methods."""
+    return f"state machine {name!r} needs the methods {', '.join(missing)}: see redpaxos.paxos.machines.port"
 
 
 def checked(name: str, instance: object) -> Machine:
-    """Return the object itself if it implements Machine, and otherwise wrap it as a replicated class.
+    """Return the object as a machine. Every user-defined machine passes through this function.
 
-    Every user-defined machine passes through this function.
-
-    Raises ConfigurationError if the object is neither a machine nor a valid replicated class, because the node would
-    otherwise fail at the first command.
+    Raises ConfigurationError if the object is not a machine, because the node would otherwise fail at the first
+    command. A replicated class must already be wrapped (redpaxos/classes/wrapping.py).
     """
+    if missing := missing_methods(instance):
+        raise ConfigurationError(why_incomplete(name, missing))
     machine = cast(Machine, instance)
-    if missing := [method for method in _METHODS if not callable(getattr(instance, method, None))]:
-        needs = f"state machine {name!r} needs the methods {', '.join(missing)}: see redpaxos.paxos.machines.port"
-        # An object with most of the methods is meant to implement Machine, not to be a replicated class.
-        if len(missing) < len(_METHODS) / 2:
-            raise ConfigurationError(needs)
-        try:
-            machine = StoredClass(instance)
-        except (TypeError, NameError, AttributeError) as error:
-            raise ConfigurationError(f"{error}. Unless it is a replicated class, {needs}") from error
     digest: object = machine.digest()
     if not isinstance(digest, int) or not -(1 << 63) <= digest < 1 << 64:
         raise ConfigurationError(f"state machine {name!r} has the digest {digest!r}, expected a number of 64 bits")

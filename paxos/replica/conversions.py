@@ -2,12 +2,12 @@
 
 An *old call* is a call that the log carries itself, as before release 5, and that every replica runs. The leader
 computes a change from its current state. If an old call reaches the log before that change, the change would undo the
-call, so every replica drops the change as stale (paxos/machines/classes/stored.py).
+call, so every replica drops the change as stale (redpaxos/classes/stored.py).
 """
 
 from collections.abc import Mapping
 
-from redpaxos.paxos.machines.classes.stored import StoredClass
+from redpaxos.paxos.machines.class_port import ClassMachine
 from redpaxos.paxos.machines.loading import LOADER
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.values import ClassChange
@@ -16,7 +16,7 @@ from redpaxos.paxos.values import ClassChange
 class Conversions:
     """Tracks which slots contain old calls. The public fields are saved in snapshots."""
 
-    def __init__(self, classes: Mapping[str, StoredClass]) -> None:
+    def __init__(self, classes: Mapping[str, ClassMachine]) -> None:
         self._classes = classes
         # Slots below this one may contain calls to a replicated class that has since been converted.
         self.old_calls_end = 0
@@ -34,12 +34,12 @@ class Conversions:
             if called in (name, LOADER) and machine.takes_calls:
                 self.old_state_ends[name] = slot + 1
 
-    def convert(self, machine: StoredClass, conversion: ClassChange, slot: int) -> None:
+    def convert(self, machine: ClassMachine, conversion: ClassChange, slot: int) -> None:
         """Replace a class's old state, unless the conversion is stale."""
         if self.apply(machine, conversion) is not None:
             self.old_calls_end = slot + 1
 
-    def apply(self, machine: StoredClass, change: ClassChange) -> bytes | Raised | None:
+    def apply(self, machine: ClassMachine, change: ClassChange) -> bytes | Raised | None:
         """Apply a change and return its result, or return None if it is stale. Staleness depends only on the log."""
         # The leader had executed the slots below `seen_end` when it made the change.
         has_missed_old_call = change.seen_end < self.old_state_ends.get(change.call.machine, 0)

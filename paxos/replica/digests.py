@@ -17,7 +17,7 @@ from collections.abc import Iterable, Mapping
 
 from redpaxos.paxos.batch import chosen_checksum
 from redpaxos.paxos.errors import LogDiffersError, NoMajorityDigestError, StateDiffersError
-from redpaxos.paxos.machines.classes.stored import OLD_STATE_ADVICE, StoredClass
+from redpaxos.paxos.machines.class_port import OLD_STATE_ADVICE, ClassMachine
 from redpaxos.paxos.machines.port import Machine
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.releases import CHECKSUM_RELEASE
@@ -115,7 +115,7 @@ class Digests:
         if mine != most:
             # A mismatch during replay may be caused by a new version of a machine, which all replicas may share.
             error = NoMajorityDigestError if is_replay else StateDiffersError
-            classes = (machine for machine in self._machines.values() if isinstance(machine, StoredClass))
+            classes = (machine for machine in self._machines.values() if isinstance(machine, ClassMachine))
             has_run_old_calls = any(machine.old_use_count for machine in classes)
             advice = f"; {OLD_STATE_ADVICE}" if has_run_old_calls else ""
             raise error(

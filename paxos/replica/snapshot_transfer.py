@@ -1,7 +1,7 @@
 """Copies a snapshot from another replica to a replica that cannot restore its own state.
 
 A replica is without state if other nodes have truncated slots that it missed, if it lost its snapshot, or if its
-version of a class is incompatible with the slots before that class's conversion (paxos/machines/classes/stored.py). Its
+version of a class is incompatible with the slots before that class's conversion (redpaxos/classes/stored.py). Its
 node still votes, learns chosen values and serves reads of the log, but neither executes commands nor leads. The replica
 requests a snapshot from the other replicas and stores it part by part. The node then restarts from that snapshot.
 Ongaro, "Consensus: Bridging Theory and Practice", section 5.

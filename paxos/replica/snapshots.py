@@ -214,7 +214,7 @@ class Snapshots:
     def conversions_end(self, end_slot: int) -> int:
         """Return the slot after the last class conversion that is not in the snapshot.
 
-        Return 0 if the stored log, which ends at `end_slot`, has no such conversion (paxos/machines/classes/stored.py).
+        Return 0 if the stored log, which ends at `end_slot`, has no such conversion (redpaxos/classes/stored.py).
         """
         first_part = next(iter(self._store_reader.snapshot_file.saved()), None)
         snapshot_slot = 0 if first_part is None else first_part.slot

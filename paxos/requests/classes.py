@@ -1,6 +1,6 @@
 """Dispatches the calls and reads of replicated classes to their runners, and proposes the resulting changes.
 
-Each class has one runner on each node (paxos/machines/classes/runner.py), which runs one job at a time:
+Each class has one runner on each node (redpaxos/classes/runner.py), which runs one job at a time:
 - A job contains all pending reads and calls. It starts from the replica's state, so reads see only executed changes.
 - The leader adds calls only after executing the slots of earlier leaders, which may hold the results of those calls.
 - The leader proposes each change under its call's session and number, so a call takes effect once even if it is rerun.
@@ -33,9 +33,7 @@ from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending_local
 from redpaxos.paxos.hooks import Flushing
-from redpaxos.paxos.machines.classes.constants import describe_override
-from redpaxos.paxos.machines.classes.runner import Runner, RunnerJob
-from redpaxos.paxos.machines.classes.stored import StoredClass
+from redpaxos.paxos.machines.class_port import ClassMachine, ClassRunner
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.local import Deposed, Elected, JobDone, Propose, RunJob
 from redpaxos.paxos.messages.reads import Answer, Read
@@ -56,7 +54,7 @@ _TRIED_MILLISECONDS = 1000
 _TRANSFER_TIMEOUTS = 2
 
 
-def _run(name: str, runner: Runner, job: RunnerJob) -> JobDone:
+def _run(name: str, runner: ClassRunner, job: object) -> JobDone:
     return JobDone(name, *runner.run(job))
 
 
@@ -72,12 +70,12 @@ def _convert(name: str, converter: Callable[[], bytes]) -> JobDone:
 class ClassQueue:
     """The pending calls and reads for one class's runner on one node."""
 
-    def __init__(self, name: str, machine: StoredClass, context: NodeContext, executor: Executor) -> None:
+    def __init__(self, name: str, machine: ClassMachine, context: NodeContext, executor: Executor) -> None:
         self._name = name
         self._machine = machine
         self._context = context
         self._executor = executor
-        self._runner = Runner(machine.blueprint)
+        self._runner = machine.new_runner()
         # The calls and reads that have no result yet, in order. The first ones may be in the current job.
         self._calls: deque[Operations] = deque()
         self._reads: dict[Caller, Read] = {}
@@ -103,7 +101,7 @@ class ClassQueue:
         self._why_old = ""
         # Whether the class was broken in the last job, the state version of that job, and until when this outcome also
         # applies to other versions.
-        self.is_broken = bool(machine.blueprint.why_missing)
+        self.is_broken = bool(machine.why_missing)
         self._tried_version: int | None = None
         self._tried_until = 0
         self._job_version = 0
@@ -116,7 +114,7 @@ class ClassQueue:
 
     def try_loading(self) -> bool:
         """Return whether `is_broken` is up to date. If it is not, schedule a job that tries to load the state."""
-        has_nothing_to_load = self._machine.takes_calls or bool(self._machine.blueprint.why_missing)
+        has_nothing_to_load = self._machine.takes_calls or bool(self._machine.why_missing)
         is_tried = self._tried_version == self._machine.version or self._context.time.milliseconds < self._tried_until
         self._needs_trial = not (has_nothing_to_load or is_tried)
         return not self._needs_trial
@@ -154,9 +152,9 @@ class ClassQueue:
 
     def take_overrides(self) -> list[str]:
         """Return a warning for each newly found constant whose stored value overrides the code."""
-        names = self._runner.overridden[self._override_count :]
-        self._override_count += len(names)
-        return [f"in its class {self._name!r}, {describe_override(name)}" for name in names]
+        warnings = self._runner.override_warnings(self._override_count)
+        self._override_count += len(warnings)
+        return [f"in its class {self._name!r}, {warning}" for warning in warnings]
 
     @property
     def _busy_milliseconds(self) -> int:
@@ -292,7 +290,7 @@ class ClassQueue:
         self._job_began_at = self._context.time.milliseconds
         self._job_call_count = len(calls)
         self._job_end_slot = self._executor.end_slot
-        self._job_version = job.version
+        self._job_version = self._machine.version
         self._has_run = True
         return sending_local(RunJob(self._name, partial(_run, self._name, self._runner, job)))
 

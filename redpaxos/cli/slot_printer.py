@@ -15,8 +15,8 @@ from typing import Any, assert_never
 
 import msgspec
 
+from redpaxos.classes.replicated import describe_call
 from redpaxos.cli.output import ballot_text, numbered, print_json, print_value, stream_text
-from redpaxos.paxos.machines.classes.replicated import describe_call
 from redpaxos.paxos.machines.kv import messages as kv
 from redpaxos.paxos.values import CloseSession, DigestRequest, ExpireSession, MajorityDigest, OpenSession, Operations
 from redpaxos.rpc.log_reader import LoggedCommand, LoggedSlot

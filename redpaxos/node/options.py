@@ -13,6 +13,8 @@ import msgspec
 
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.system import require_disk_stores
+from redpaxos.classes.replicated import missing_class, require_loaded
+from redpaxos.classes.wrapping import as_machine
 from redpaxos.client.environment import Target
 from redpaxos.config import expand_home, given_arguments, parsed_option, read_options, with_arguments
 from redpaxos.errors import AddressError, NodeFailedError, RejectedError
@@ -24,8 +26,6 @@ from redpaxos.node.uwsgi import check_uwsgi
 from redpaxos.paxos.aliases import ALIASES, resolve_aliases
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
-from redpaxos.paxos.machines.classes.replicated import missing_class, require_loaded
-from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.published.channels import check_machine
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.invalid import why_invalid
@@ -266,7 +266,7 @@ def _imported(path: str) -> Any:
 def _try_out(name: str, make: Callable[[], object]) -> None:
     """Instantiate a machine once. Raises ConfigurationError if that fails, or the result is not a state machine."""
     try:
-        checked(name, make())
+        as_machine(name, make())
     except (Exception, SystemExit) as error:
         shown = f"{make.__module__}:{make.__name__}" if hasattr(make, "__name__") else repr(make)
         raise ConfigurationError(f"{shown} is not a state machine: {error}") from error

@@ -15,7 +15,7 @@ from signal import SIGKILL, SIGTERM
 import pytest
 
 from redpaxos.admin.health import Health
-from redpaxos.paxos.machines.classes.replicated import NO_SUCH_METHOD
+from redpaxos.classes.replicated import NO_SUCH_METHOD
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.integration.load import working
 from tests.jobs.fleet import TIMEOUT_SECONDS, Fleet

@@ -14,6 +14,7 @@ import pytest
 from redpaxos.actors.cycles.acceptor import AcceptorCycle
 from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.channels.names import OTHER_ACCEPTORS
+from redpaxos.classes.wrapping import wrapping_classes
 from redpaxos.paxos.assembly import assemble_acceptor, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, DecisionBroadcaster
@@ -67,7 +68,7 @@ from tests.actors.stage import CHANNELS, CODEC
 from tests.integration.test_own_machine import Sum
 from tests.unit.node_context import context, empty_store
 
-MACHINES = (*STANDARD_MACHINES, ("sum", Sum))
+MACHINES = wrapping_classes((*STANDARD_MACHINES, ("sum", Sum)))
 STEP_COUNT = 350
 SHARED = ("_store_reader", "_context")
 # These are always reassigned before they are read.

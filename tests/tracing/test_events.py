@@ -5,11 +5,11 @@ import itertools
 import pytest
 
 from redpaxos.channels.names import OTHER_ACCEPTORS, Channels
+from redpaxos.classes.replicated import methods_of
 from redpaxos.cli.slot_printer import describe_operation
 from redpaxos.cli.trace_printer import Selection
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
-from redpaxos.paxos.machines.classes.replicated import methods_of
 from redpaxos.paxos.machines.kv.messages import Put, encode
 from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.repeats import SentOriginals

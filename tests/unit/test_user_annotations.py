@@ -9,11 +9,11 @@ import pytest
 from redpaxos import RejectedError
 from redpaxos.actors.textbook.arguments import takes_node
 from redpaxos.actors.textbook.member import Member
+from redpaxos.classes.exceptions import details_of
 from redpaxos.client.ephemeral import check_callback
 from redpaxos.once import once
 from redpaxos.once.keys import key_function, key_of_all_arguments
 from redpaxos.once.results import _return_annotation
-from redpaxos.paxos.machines.classes.exceptions import details_of
 from redpaxos.transport.custom import open_own
 
 SOURCE = """

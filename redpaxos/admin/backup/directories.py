@@ -28,6 +28,7 @@ from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.admin.backup.saving import State, merged_decrees, save
 from redpaxos.admin.backup.scratch import scratch_in
 from redpaxos.admin.backup.stand_ins import StandIn
+from redpaxos.classes.wrapping import as_machine, wrapping_classes
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.batch import decode_batch
@@ -37,7 +38,6 @@ from redpaxos.paxos.groups import LOG, decree_group, decree_name
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, LoadPiece
-from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.releases import QUOTA_RELEASE
@@ -280,7 +280,7 @@ def _recover(copies: Sequence[_Copy], empty: SqliteStorage, cluster_id: str, mac
     free_leftovers(replica)
 
     no_voters = Quorum(frozenset(), prepare_count=0, accept_count=0)  # The handler contacts no other node.
-    handler = BackupHandler(NodeContext(newest.node, no_voters, machines=machines), log, replica)
+    handler = BackupHandler(NodeContext(newest.node, no_voters, machines=wrapping_classes(machines)), log, replica)
     state = _RecoveredState(newest.node, cluster_id, handler, copies)
     state.unconfirmed_slot_count = recovery.unconfirmed_slot_count
     state.moment = replace(state.moment, machines=tuple(sorted(recovery.user_machines)))
@@ -305,7 +305,7 @@ class _Recovery:
 
     def replay(self, log: SqliteStorage, snapshot: Verdict, *, stand_ins: Collection[str] = ()) -> Executor:
         """Return an executor whose state machines reflect the whole log."""
-        given = {name: checked(name, make()) for name, make in self._makers.items()}
+        given = {name: as_machine(name, make()) for name, make in self._makers.items()}
         executor = Executor({name: StandIn() for name in stand_ins} | given | {KEY_VALUE: KeyValue()})
         slot = snapshot.slot
         if snapshot.origin is not None:  # There is a usable snapshot, and its origin names the machines in it.

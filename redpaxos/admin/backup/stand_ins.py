@@ -2,7 +2,7 @@
 
 The fields of replicated classes count against the quota, so they determine which key writes were rejected. A replay of
 the log must track those fields to arrive at the same keys as the cluster. Tracking them does not need the class's code
-(paxos/machines/classes/stored.py).
+(redpaxos/classes/stored.py).
 """
 
 from collections.abc import Iterable
@@ -11,8 +11,8 @@ from itertools import chain
 
 import msgspec
 
-from redpaxos.paxos.machines.classes.replicated import MissingClass
-from redpaxos.paxos.machines.classes.stored import OF_TABLES, StoredClass
+from redpaxos.classes.replicated import MissingClass
+from redpaxos.classes.stored import OF_TABLES, StoredClass
 
 
 class _Missing(MissingClass):

@@ -19,8 +19,8 @@ from collections.abc import Iterator
 import msgspec
 from msgspec.structs import replace
 
+from redpaxos.classes.stored import StoredClass
 from redpaxos.paxos.batch import decode_batch
-from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     Add,

@@ -15,8 +15,8 @@ from typing import Any
 
 from msgspec import Struct
 
-from redpaxos.paxos.machines.classes.unreadable import Unreadable
-from redpaxos.paxos.machines.classes.values import SIMPLE
+from redpaxos.classes.unreadable import Unreadable
+from redpaxos.classes.values import SIMPLE
 
 _VALUES = (*SIMPLE, int, Enum, time, PurePath, range)
 _TEXT_LENGTH = 80

@@ -14,9 +14,9 @@ from typing import cast
 from msgspec import Struct
 from msgspec.structs import replace
 
+from redpaxos.classes.changes import decode_outcome
+from redpaxos.classes.stored import StoredClass
 from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.machines.classes.changes import decode_outcome
-from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     CompareAndSet,

@@ -1,6 +1,6 @@
 """Check that all replicas of the log have the same state: the invariants "one state" and "ephemeral"."""
 
-from redpaxos.paxos.machines.classes.stored import OLD_STATE_ADVICE
+from redpaxos.paxos.machines.class_port import OLD_STATE_ADVICE
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     Found,

@@ -10,9 +10,9 @@ import warnings
 
 from msgspec.msgpack import decode
 
-from redpaxos.paxos.machines.classes.changes import decode_outcome
-from redpaxos.paxos.machines.classes.replicated import Answer, NoResult
-from redpaxos.paxos.machines.classes.runner import Runner, RunnerJob
+from redpaxos.classes.changes import decode_outcome
+from redpaxos.classes.replicated import Answer, NoResult
+from redpaxos.classes.runner import Runner, RunnerJob
 from redpaxos.paxos.messages.local import JobDone
 from redpaxos.simulation.checkers.facts import Fail, Group
 from redpaxos.simulation.checkers.objects import first_difference

@@ -14,9 +14,10 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from redpaxos.classes.replicated import Method
+from redpaxos.classes.wrapping import as_machine
 from redpaxos.machine import Proxy
-from redpaxos.paxos.machines.classes.replicated import Method
-from redpaxos.paxos.machines.port import Machine, checked
+from redpaxos.paxos.machines.port import Machine
 from redpaxos.simulation.checkers.reference_replica import Machines
 from redpaxos.simulation.runs.campaign import Totals, summarize
 from redpaxos.simulation.runs.drawing import page, picture
@@ -78,7 +79,7 @@ class Simulate:
         # With this, pytest shows the line of the test instead of this one.
         __tracebackhide__ = True
         # Refuse an object that is not a state machine before any run.
-        checked(MACHINE, machine())
+        as_machine(MACHINE, machine())
         # An iterator yields its items only once, but every seed needs them.
         calls = tuple(calls)
         questions = tuple(questions)
@@ -146,7 +147,7 @@ class Simulate:
 
 
 def _machines(make: Callable[[], object]) -> dict[str, Callable[[], Machine]]:
-    return {MACHINE: lambda: checked(MACHINE, make())}
+    return {MACHINE: lambda: as_machine(MACHINE, make())}
 
 
 def _encoded(make: Callable[[], object], requests: Iterable[Request], *, is_read: bool) -> list[bytes]:

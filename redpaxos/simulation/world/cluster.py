@@ -7,9 +7,9 @@ from redpaxos.actors.cycles.cycle import Cycle
 from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.storage.base import Storage
+from redpaxos.classes.runner import Runner, RunnerJob
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.errors import MalformedError
-from redpaxos.paxos.machines.classes.runner import Runner, RunnerJob
 from redpaxos.paxos.messages.codec import Codec, Envelope
 from redpaxos.paxos.messages.local import JobDone
 from redpaxos.paxos.quorum import majority

@@ -15,9 +15,9 @@ from redpaxos.actors.incoming.class_threads import ClassThreads
 from redpaxos.actors.incoming.mailbox import LocalDelivery
 from redpaxos.actors.incoming.timers import TimerSource
 from redpaxos.actors.wiring import Wiring
+from redpaxos.classes.changes import CHANGE_BYTES
+from redpaxos.classes.runner import Runner, RunnerJob
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.classes.changes import CHANGE_BYTES
-from redpaxos.paxos.machines.classes.runner import Runner, RunnerJob
 from redpaxos.paxos.messages.local import JobDone, RunJob
 from redpaxos.simulation.world.cluster import SimulatedCluster
 

@@ -11,7 +11,7 @@ from functools import partial
 from types import CellType, FunctionType, GeneratorType, ModuleType
 from typing import Any
 
-from redpaxos.paxos.machines.classes.tracking import TrackingDict
+from redpaxos.classes.tracking import TrackingDict
 
 _UNCHANGING = (type, ModuleType, Enum, str, bytes, int, float)
 

@@ -15,10 +15,10 @@ from types import ModuleType
 
 from msgspec.msgpack import decode
 
+from redpaxos.classes.replicated import Answer, NoResult, methods_of
+from redpaxos.classes.runner import Runner
+from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.machines.classes.replicated import Answer, NoResult, methods_of
-from redpaxos.paxos.machines.classes.runner import Runner
-from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.machines.raised import Raised
 from tests.properties.classes.sources import draw_design, source_of
 
@@ -93,7 +93,7 @@ class Node:
         self.is_new = is_new
         self.module = _imported(design, is_new)
         try:
-            self.machine = checked("store", self.module.Store())
+            self.machine = as_machine("store", self.module.Store())
         except ConfigurationError as error:
             raise NeedlessRejectionError(str(error)) from error
         self.machine.turn_to(release)

@@ -11,8 +11,8 @@ from tests.properties.classes.comparing import Comparison, DifferenceError, Need
 
 # The modules that the comparison imports, and their names in release 5.
 _MOVED = {
-    "redpaxos.paxos.machines.classes.replicated": "redpaxos.paxos.machines.replicated",
-    "redpaxos.paxos.machines.classes.runner": "redpaxos.paxos.machines.runner",
+    "redpaxos.classes.replicated": "redpaxos.paxos.machines.replicated",
+    "redpaxos.classes.runner": "redpaxos.paxos.machines.runner",
     "redpaxos.paxos.storage.formats": "redpaxos.paxos.storage.releases",
 }
 # The repository comes last in the path, so it supplies the tests but not the product.

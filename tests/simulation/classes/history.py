@@ -10,7 +10,7 @@ from itertools import permutations
 
 from msgspec.msgpack import decode
 
-from redpaxos.paxos.machines.classes.replicated import Answer, NoResult, describe_call
+from redpaxos.classes.replicated import Answer, NoResult, describe_call
 from redpaxos.paxos.machines.port import Machine
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.simulation.checkers.recorded_request import RecordedRequest

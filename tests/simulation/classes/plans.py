@@ -5,7 +5,7 @@ from random import Random
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.classes.replicated import methods_of
+from redpaxos.classes.replicated import methods_of
 from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.simulation.runs.simulation import plan_of
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, Plan, Request

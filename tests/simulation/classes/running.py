@@ -5,10 +5,10 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from redpaxos.classes.replicated import NoResult
+from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.classes.replicated import NoResult
-from redpaxos.paxos.machines.classes.stored import OLD_STATE_ADVICE
-from redpaxos.paxos.machines.port import checked
+from redpaxos.paxos.machines.class_port import OLD_STATE_ADVICE
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.simulation.runs.simulation import Result, Simulation
@@ -23,7 +23,7 @@ SITUATIONS = ("deployment", "old state converted", "stale change", "call raised"
 
 
 def _machines(version: type):
-    return {BOOK: lambda: checked(BOOK, version())}
+    return {BOOK: lambda: as_machine(BOOK, version())}
 
 
 class ClassSimulation(Simulation):

@@ -4,18 +4,18 @@ from unittest.mock import Mock
 
 import pytest
 
+from redpaxos.classes.replicated import missing_class
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.effects import NOTHING, PROPOSERS, Send
 from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer, NotTransferring, ProposingPaused
 from redpaxos.paxos.election.transferee import Transferee
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.classes.replicated import missing_class
 from redpaxos.paxos.messages.leadership import AskReady, Ready
 from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired, JobDone
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.values import ClassChange
+from tests.unit.classes.classes import Host
 from tests.unit.election.test_transferee import LEADER, READY, probe_of, reply
-from tests.unit.machines.classes import Host
 from tests.unit.node_context import FIRST, context, empty_store
 from tests.unit.requests.test_classes import Node, Sum, Texts, add
 

@@ -4,13 +4,13 @@ import msgspec
 import pytest
 from msgspec.msgpack import encode
 
+from redpaxos.classes.replicated import methods_of
+from redpaxos.classes.wrapping import as_machine, wrapping_classes
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.classes.replicated import methods_of
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, Restore
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, Image, LoadPiece
-from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.backups import ReadBackup, Section
 from redpaxos.paxos.quorum import Quorum
@@ -18,8 +18,8 @@ from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.values import Batch, OpenSession, Operations, Upgrade
-from tests.unit.machines.classes import Host
-from tests.unit.machines.test_replicated import Shop, run
+from tests.unit.classes.classes import Host
+from tests.unit.classes.test_replicated import Shop, run
 from tests.unit.node_context import FIRST, Unsaved, empty_store
 
 MACHINES = ((KEY_VALUE, KeyValue), ("shop", Shop), ("store", KeyValue))
@@ -27,9 +27,11 @@ MACHINES = ((KEY_VALUE, KeyValue), ("shop", Shop), ("store", KeyValue))
 
 class Node:
     def __init__(self, release=4, machines=MACHINES):
-        self.replica = Replica(LOG, empty_store(), {name: checked(name, make()) for name, make in machines})
+        self.replica = Replica(LOG, empty_store(), {name: as_machine(name, make()) for name, make in machines})
         self.handler = BackupHandler(
-            NodeContext("n1", Quorum(frozenset(), 0, 0), machines=machines), empty_store(), self.replica
+            NodeContext("n1", Quorum(frozenset(), 0, 0), machines=wrapping_classes(machines)),
+            empty_store(),
+            self.replica,
         )
         self.executor, self.number = self.replica.executor, 0
         self.session = self.executor.execute(0, Batch(FIRST, (Upgrade(release), OpenSession("c", 1, 10_000))))[0][
@@ -53,7 +55,7 @@ class Node:
 
     def restart(self):
         parts = list(self.executor.snapshot(self.number))
-        self.executor = Executor({name: checked(name, make()) for name, make in MACHINES})
+        self.executor = Executor({name: as_machine(name, make()) for name, make in MACHINES})
         self.executor.restore(parts)
 
 

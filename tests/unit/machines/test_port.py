@@ -4,11 +4,12 @@ from types import SimpleNamespace
 
 import pytest
 
+from redpaxos.classes.replicated import missing_class, require_loaded
+from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.machines.classes.replicated import missing_class, require_loaded
-from redpaxos.paxos.machines.port import LARGE_BYTES, RAISED_RELEASE, batch_executor, checked, watched
+from redpaxos.paxos.machines.port import LARGE_BYTES, RAISED_RELEASE, batch_executor, watched
 from redpaxos.paxos.machines.raised import is_fault_of_node
-from tests.unit.machines.deploys import Deploy
+from tests.unit.classes.deploys import Deploy
 
 
 def test_waiters_for_the_same_function_are_dismissed_separately():
@@ -22,7 +23,7 @@ def test_waiters_for_the_same_function_are_dismissed_separately():
 def test_a_digest_must_be_a_number():
     methods = dict.fromkeys(("execute", "query", "digest", "snapshot", "restore", "waiter"), bytes)
     with pytest.raises(ConfigurationError, match="64 bits"):
-        checked("mine", SimpleNamespace(**methods))
+        as_machine("mine", SimpleNamespace(**methods))
 
 
 def test_a_batch_ends_after_a_large_result():

@@ -3,19 +3,19 @@
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.classes.replicated import methods_of
+from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import MachineError, NoMajorityDigestError, RestoreFailedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.classes.replicated import methods_of
 from redpaxos.paxos.machines.loading import LOADER
-from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.local import Begin, Chosen, Stopping
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotTransfer
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Batch, ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
-from tests.unit.machines.classes import Host
+from tests.unit.classes.classes import Host
 from tests.unit.node_context import FIRST, context, empty_store, end_cycle
 
 NO_CALL = Operations(0, 0, 0, "sum", ())
@@ -74,9 +74,9 @@ class Node:
     def restart(self, kind):
         """Start as a node does, which executes the whole log if it cannot restore the snapshot."""
         try:
-            self.replica = Replica(LOG, self.store, {"sum": checked("sum", kind())})
+            self.replica = Replica(LOG, self.store, {"sum": as_machine("sum", kind())})
         except RestoreFailedError as error:
-            self.replica = Replica(LOG, self.store, {"sum": checked("sum", kind())}, restore_error=str(error))
+            self.replica = Replica(LOG, self.store, {"sum": as_machine("sum", kind())}, restore_error=str(error))
 
     def execute(self, *actions):
         chosen = Chosen(self.replica.next_slot, FIRST, encode_batch(FIRST, actions))
@@ -134,7 +134,7 @@ def test_an_operation_that_the_leader_has_not_seen_makes_the_conversion_stale_ev
 
 @pytest.mark.parametrize("kind", [Sum, NoState])
 def test_an_old_call_makes_a_first_change_stale_whatever_it_does_to_the_state(kind):
-    executor = Executor({"sum": checked("sum", kind())})
+    executor = Executor({"sum": as_machine("sum", kind())})
     executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c", 1, 1000))))
     change = ClassChange(add(1, 2), Host(Sum).change("add", 1), executor.end_slot)
     replies = executor.execute(1, Batch(FIRST, (add(5, 1), change)))
@@ -142,7 +142,7 @@ def test_an_old_call_makes_a_first_change_stale_whatever_it_does_to_the_state(ki
 
 
 def test_an_old_call_of_another_class_does_not_make_a_change_stale():
-    executor = Executor({"sum": checked("sum", Sum()), "other": checked("other", Sum())})
+    executor = Executor({"sum": as_machine("sum", Sum()), "other": as_machine("other", Sum())})
     executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c", 1, 1000))))
     change = ClassChange(add(1, 2), Host(Sum).change("add", 1), executor.end_slot)
     replies = executor.execute(1, Batch(FIRST, (replace(add(5, 1), machine="other"), change)))

@@ -6,12 +6,12 @@ import pytest
 from msgspec.msgpack import encode as pack
 from msgspec.structs import replace
 
+from redpaxos.classes.changes import CallOutcome, Edit
+from redpaxos.classes.stored import StoredClass
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.errors import DamagedStateError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.classes.changes import CallOutcome, Edit
-from redpaxos.paxos.machines.classes.stored import StoredClass
 from redpaxos.paxos.machines.kv import snapshot, store
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Add, Delete, Expiring, Put, Restore, SavedKey, encode
 from redpaxos.paxos.machines.kv.store import KeyValue

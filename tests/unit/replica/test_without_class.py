@@ -5,12 +5,13 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.classes.replicated import missing_class, require_loaded
+from redpaxos.classes.wrapping import wrapping_classes
 from redpaxos.paxos.assembly import restored_replica
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.errors import ConfigurationError, NoMajorityDigestError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.classes.replicated import missing_class, require_loaded
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Upgrade
 from tests.unit.node_context import FIRST, context, empty_store
@@ -24,7 +25,9 @@ def restored(kind, *actions):
     store = empty_store()
     for slot, action in enumerate((Upgrade(5), OpenSession("c1", 1, 60_000), *actions)):
         store.write((Learned(LOG, slot, FIRST, encode_batch(FIRST, (action,)), 1, 0, ()),), sync=True)
-    return restored_replica(replace(context(), machines=(*STANDARD_MACHINES, ("sum", kind))), LOG, store)
+    return restored_replica(
+        replace(context(), machines=wrapping_classes((*STANDARD_MACHINES, ("sum", kind)))), LOG, store
+    )
 
 
 def test_a_log_of_changes_gives_the_same_digest_without_the_class():

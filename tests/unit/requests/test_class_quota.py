@@ -2,12 +2,12 @@
 
 from msgspec.msgpack import decode
 
+from redpaxos.classes.replicated import methods_of
+from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.consensus.upgrades import upgrade_for_next_batch
-from redpaxos.paxos.machines.classes.replicated import methods_of
 from redpaxos.paxos.machines.kv.messages import Delete, Put, SetQuota, encode
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.wire import Results
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import Batch, Operations, Upgrade
@@ -99,7 +99,7 @@ def test_a_restored_replica_counts_the_same():
     leader = Leader()
     leader.calls(("write", "a", 2000), ("write", "b", 5), ("drop", "first"))
     leader.keys(Put("key", b"value"))
-    again = Executor({"sum": checked("sum", Notes()), "kv": KeyValue()})
+    again = Executor({"sum": as_machine("sum", Notes()), "kv": KeyValue()})
     again.restore(leader.executor.snapshot(leader.executor.end_slot - 1))
     assert again.quota.used_bytes == leader.executor.quota.used_bytes > 2000
 

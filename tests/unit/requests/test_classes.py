@@ -6,13 +6,13 @@ from itertools import count
 import pytest
 from msgspec.msgpack import decode
 
+from redpaxos.classes.replicated import methods_of, missing_class, read
+from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import action_size
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.classes.replicated import methods_of, missing_class, read
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.port import checked
 from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Propose, RunJob
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import OVERLOADED, Call, CallDeclined, ResultKind, Results
@@ -64,7 +64,7 @@ class Node:
 
     def __init__(self, kind=Sum, *, release=5, settings=None, may_transfer=False):
         self.context = context(settings=settings or Settings())
-        self.executor = Executor({"sum": checked("sum", kind()), "kv": KeyValue()})
+        self.executor = Executor({"sum": as_machine("sum", kind()), "kv": KeyValue()})
         self.classes = ClassHandler(self.context, self.executor, may_transfer=may_transfer)
         proposer = LogProposer(LOG, self.context, empty_store())
         self.operations = OperationHandler(self.context, proposer, self.executor, self.classes.queues)
@@ -259,7 +259,7 @@ def test_before_finalization_the_log_has_the_calls_and_then_the_leader_converts_
     assert node.executor.conversions.old_calls_end == node.executor.end_slot
     node.execute(add(100, 4), *node.run())
     assert node.results == [(1, 1), (2, 3), (3, 7)]
-    restored = Executor({"sum": checked("sum", Sum()), "kv": KeyValue()})
+    restored = Executor({"sum": as_machine("sum", Sum()), "kv": KeyValue()})
     restored.restore(node.executor.snapshot(node.executor.end_slot - 1))
     assert restored.conversions.old_calls_end == node.executor.conversions.old_calls_end
 
