@@ -29,7 +29,8 @@ from redpaxos.paxos.messages.wire import (
     Submit,
     SubmitAppend,
 )
-from redpaxos.paxos.published.channels import CHOSEN, REJECTED, refusal_of
+from redpaxos.paxos.published.announcements import refusal_of
+from redpaxos.paxos.published.channels import CHOSEN, REJECTED
 
 # How often a request that is still waiting is logged again.
 _REMINDER_MILLISECONDS = 1000

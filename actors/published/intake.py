@@ -21,6 +21,7 @@ from redpaxos.paxos.consensus.proposer_phases import Leading
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_name
 from redpaxos.paxos.messages.local import JsonCommands, JsonRead, JsonRequest, Message
+from redpaxos.paxos.published import announcements, parsing
 from redpaxos.paxos.published import channels as json_channels
 from redpaxos.paxos.published.address import Address
 from redpaxos.paxos.requests.commands import CommandHandler
@@ -82,7 +83,7 @@ class JsonIntake:
         if channel != self._channel or self._commands.leader != self._node or self._queue.proposals:
             return None
         try:
-            request = json_channels.parse_request(payload, self._context.releases.cluster)
+            request = parsing.parse_request(payload, self._context.releases.cluster)
         except MalformedError:
             return None
         if isinstance(request, JsonRead) or _group_of(request) != LOG or request.command is None:
@@ -164,7 +165,7 @@ class JsonIntake:
         """Parse and dispatch requests. Another leader might already have committed the first `stale_count` of them."""
         release = self._context.releases.cluster
         value_bytes = self._context.settings.value_bytes
-        plain = json_channels.parse_plain(payloads, value_bytes, release) if payloads else None
+        plain = parsing.parse_plain(payloads, value_bytes, release) if payloads else None
         if plain is not None:
             self._handle_plain(payloads, plain, answers=answers)
             return
@@ -177,12 +178,12 @@ class JsonIntake:
             sample = samples.popleft() if samples and samples[0][0] is payload else None
             try:
                 if len(payload) > value_bytes:
-                    json_channels.check_size(payload, value_bytes)
-                request = json_channels.parse_request(payload, release)
+                    parsing.check_size(payload, value_bytes)
+                request = parsing.parse_request(payload, release)
             except MalformedError as error:
                 self._rejections.refuse(error.kind, "JSON channel", str(error))
                 if answers:
-                    self._outbox.announcements += json_channels.malformed(payload, str(error))
+                    self._outbox.announcements += announcements.malformed(payload, str(error))
                 continue
             if sample and answers and not isinstance(request, JsonRead):
                 self._time_sample(_group_of(request), request.command, sample[1])
@@ -191,7 +192,7 @@ class JsonIntake:
                     read_count += 1
                     self._meter.note_published_read(request)
                     self._dispatch(LOG, self._node, request)
-            elif isinstance(request, json_channels.Proposal) and request.group != LOG:
+            elif isinstance(request, parsing.Proposal) and request.group != LOG:
                 decree_count += 1
                 self._queue_decree(request)
             elif request.command is not None and (request.command.id or index >= stale_count):
@@ -223,7 +224,7 @@ class JsonIntake:
     def _time_sample(self, group: str, command: LogCommand | None, arrived_at: int) -> None:
         self._meter.sample_published(group, command, (self._context.time.milliseconds - arrived_at) / 1000)
 
-    def _queue_decree(self, proposal: json_channels.Proposal) -> None:
+    def _queue_decree(self, proposal: parsing.Proposal) -> None:
         request = JsonRequest(proposal.command, eager=False, reply=proposal.reply, id=proposal.id)
         if not self.decrees.put(proposal.group, self._node, request):
             self._refuse((Address(proposal.id, decree_name(proposal.group), proposal.reply),))
@@ -233,7 +234,7 @@ class JsonIntake:
         if not self._commands.answers_json_channels():
             addresses = [address for address in addresses if address.id]
         self._commands.overloaded_count += len(addresses) + unnamed_count
-        self._outbox.announcements += json_channels.overload(addresses, unnamed_count)
+        self._outbox.announcements += announcements.overload(addresses, unnamed_count)
 
     def _warn_of_overload(self) -> None:
         now_milliseconds = self._context.time.milliseconds
@@ -249,5 +250,5 @@ class JsonIntake:
         )
 
 
-def _group_of(request: json_channels.Proposal | json_channels.AppendProposal) -> str:
-    return request.group if isinstance(request, json_channels.Proposal) else LOG
+def _group_of(request: parsing.Proposal | parsing.AppendProposal) -> str:
+    return request.group if isinstance(request, parsing.Proposal) else LOG

@@ -1,24 +1,26 @@
 """Handlers for client requests, with one file for each kind of request.
 
-commands          appends values to the log
-backlog           the published proposals that a node keeps in case it becomes the leader
-waiting_commands  tracks the commands that are waiting for their outcome
-early_decisions   remembers decisions that arrived before their published proposal
-decrees           decides write-once named values, and lists their names
-key_expiry        expires keys that have a time to live
-backups           serves the pages of a backup, and loads a backup's log
-retention         trims old entries from the log, on request or according to the settings
-retention_poll    asks the nodes that can lead for their retention settings
-byte_limit        measures which entries `retention_bytes` keeps
-trim_notices      limits the rate at which trims are logged
-decree_fast_path  decides an uncontested decree in fewer steps
-operations        proposes state machine operations within a session
-classes           runs the calls and reads of replicated classes
-queries           reads the state machines without writing to the log
-watches           reads the state machines when they change
-answers           builds the responses to queries and watches, and limits their size per event loop iteration
-log_pages         reads the log
-selections        reads a page of one stream, or of the log with a prefix or a start time
-id_lookups        finds the revision of an id
-json_reads        reads the log over the JSON channels
+commands           appends values to the log
+command_checks     validates a command, and compares it with entries
+command_responses  builds the outcomes and announcements of commands
+backlog            the published proposals that a node keeps in case it becomes the leader
+waiting_commands   tracks the commands that are waiting for their outcome
+early_decisions    remembers decisions that arrived before their published proposal
+decrees            decides write-once named values, and lists their names
+key_expiry         expires keys that have a time to live
+backups            serves the pages of a backup, and loads a backup's log
+retention          trims old entries from the log, on request or according to the settings
+retention_poll     asks the nodes that can lead for their retention settings
+byte_limit         measures which entries `retention_bytes` keeps
+trim_notices       limits the rate at which trims are logged
+decree_fast_path   decides an uncontested decree in fewer steps
+operations         proposes state machine operations within a session
+classes            runs the calls and reads of replicated classes
+queries            reads the state machines without writing to the log
+watches            reads the state machines when they change
+answers            builds the responses to queries and watches, and limits their size per event loop iteration
+log_pages          reads the log
+selections         reads a page of one stream, or of the log with a prefix or a start time
+id_lookups         finds the revision of an id
+json_reads         reads the log over the JSON channels
 """

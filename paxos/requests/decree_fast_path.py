@@ -21,8 +21,8 @@ from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, CancelTimer, Ef
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.messages.local import Expired, Message, Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Outcome, OutcomeKind, Submit
-from redpaxos.paxos.published.channels import chosen
-from redpaxos.paxos.requests.commands import rejection_reason
+from redpaxos.paxos.published.announcements import chosen
+from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.requests.decrees import REQUEST_TIMEOUT, DecreeBudget, request_bytes
 from redpaxos.paxos.role_group import Role, RoleGroup
 from redpaxos.paxos.storage.records import Learned, RoundUsed

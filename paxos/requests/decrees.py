@@ -36,8 +36,8 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
-from redpaxos.paxos.published.channels import as_replies, chosen, rejection, repetition, with_replies
-from redpaxos.paxos.requests.commands import rejection_reason
+from redpaxos.paxos.published.announcements import as_replies, chosen, rejection, repetition, with_replies
+from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned

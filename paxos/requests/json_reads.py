@@ -25,7 +25,8 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Deposed, Elected, Expired, JsonRead
 from redpaxos.paxos.messages.log import IdPosition, LookUpId, SelectedPage
 from redpaxos.paxos.messages.wire import OVERLOADED
-from redpaxos.paxos.published.channels import chosen_texts, reply_channel
+from redpaxos.paxos.published.announcements import chosen_texts
+from redpaxos.paxos.published.channels import reply_channel
 from redpaxos.paxos.requests.id_lookups import position_of
 from redpaxos.paxos.requests.queries import ConfirmEnd, EndConfirmed
 from redpaxos.paxos.requests.selections import PageReader

@@ -92,7 +92,7 @@ def _json_in(content: bytes) -> Any:
     """Return JSON as a msgspec.Raw, or None for other text. Reject empty text and malformed JSON."""
     import msgspec
 
-    from redpaxos.paxos.published.channels import why_not_json
+    from redpaxos.paxos.published.json_text import why_not_json
 
     try:
         return msgspec.json.decode(content, type=msgspec.Raw)

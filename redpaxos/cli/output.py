@@ -86,7 +86,7 @@ def print_decision(group: str, decision: "Decision", *, as_json: bool) -> None:
 def print_entry(group: str, entry: "Entry", *, as_json: bool) -> None:
     """Print one entry of the log. The JSON form is identical to the message on the `chosen` channel."""
     from redpaxos.decisions import to_datetime
-    from redpaxos.paxos.published.channels import chosen_text
+    from redpaxos.paxos.published.announcements import chosen_text
 
     if as_json:
         _print_json_text(chosen_text(group, entry))

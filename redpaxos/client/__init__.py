@@ -38,7 +38,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.messages.decrees import NAME_COUNT
-from redpaxos.paxos.published.channels import check_decree, check_machine
+from redpaxos.paxos.published.parsing import check_decree, check_machine
 from redpaxos.paxos.settings import CALL_SETTINGS
 from redpaxos.paxos.storage.cluster_id import checked_cluster_id
 from redpaxos.paxos.values import Append, Command

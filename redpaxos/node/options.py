@@ -26,7 +26,7 @@ from redpaxos.node.uwsgi import check_uwsgi
 from redpaxos.paxos.aliases import ALIASES, resolve_aliases
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
-from redpaxos.paxos.published.channels import check_machine
+from redpaxos.paxos.published.parsing import check_machine
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.invalid import why_invalid
 from redpaxos.rpc.thread import AFTER_LAST_UNLOCK

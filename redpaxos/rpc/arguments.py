@@ -14,7 +14,8 @@ from redpaxos.decisions import EPOCH, MILLISECOND
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
-from redpaxos.paxos.published.channels import check_id, check_json, why_not_text
+from redpaxos.paxos.published.json_text import check_json, why_not_text
+from redpaxos.paxos.published.parsing import check_id
 from redpaxos.paxos.published.streams import check_stream
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT

@@ -34,7 +34,7 @@ from redpaxos.paxos.machines.kv.messages import (
     encode,
 )
 from redpaxos.paxos.machines.kv.traits import Traits, traits_of
-from redpaxos.paxos.published.channels import why_not_text
+from redpaxos.paxos.published.json_text import why_not_text
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 from redpaxos.rpc.invalid import why_invalid
 from redpaxos.support.durations import to_seconds

@@ -91,7 +91,7 @@ class ProducerQueue:
         self._flushed: Reply[Decision] | None = None  # The future of the last value that a flush waits for.
         self._wakeup: Reply[None] | None = None  # Set while the task waits for a value.
         self._task: Reply[None] | None = None
-        self._has_values = False
+        self.has_values = False
         self._is_abandoned = False
 
     def open(self) -> None:
@@ -122,7 +122,7 @@ class ProducerQueue:
         self.values.append(_Value(text, future))
         self.size_bytes += len(text)
         if self._task is None:
-            self._has_values = True
+            self.has_values = True
             self._task = self._loop.start(self._run())
         elif self._wakeup is not None:
             self._wakeup.finish()
@@ -184,7 +184,7 @@ class ProducerQueue:
             self._loop.cancel(self._task)
 
     def _check_unused(self) -> None:
-        if self._has_values:
+        if self.has_values:
             raise RejectedError("resume() must be called before the producer's first send()")
 
     # ---- appending ---------------------------------------------------------------------------------------------------

@@ -7,7 +7,7 @@ import pytest
 from redpaxos.actors.metering.meter import RequestMeter
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Refusal, RefusalCause
-from redpaxos.paxos.published.channels import refusal_of
+from redpaxos.paxos.published.announcements import refusal_of
 from redpaxos.paxos.values import Append
 
 

@@ -296,7 +296,7 @@ def test_a_channel_with_a_very_long_name_fills_neither_the_log_nor_the_mailbox()
 
 def test_a_proposal_that_is_far_too_long_is_not_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
     parsed: list[bytes] = []
-    monkeypatch.setattr("redpaxos.paxos.published.channels.parse_request", parsed.append)
+    monkeypatch.setattr("redpaxos.paxos.published.parsing.parse_request", parsed.append)
     stage = Stage(ProposerCycle)
     stage.put_frame(CHANNELS.json_channel("propose"), b'{"value": [' + b"[]," * 5_000_000 + b"1]}")
     stage.drain()

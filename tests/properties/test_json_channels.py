@@ -11,7 +11,9 @@ from hypothesis import strategies as st
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.published.channels import check_json, chosen, malformed, parse_proposal, rejection
+from redpaxos.paxos.published.announcements import chosen, malformed, rejection
+from redpaxos.paxos.published.json_text import check_json
+from redpaxos.paxos.published.parsing import parse_proposal
 from redpaxos.paxos.values import Command, Entry
 
 TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)

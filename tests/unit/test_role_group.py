@@ -19,7 +19,7 @@ from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.hooks import Flushing, Observing, Working
 from redpaxos.paxos.membership.state_transfer import StateSource
 from redpaxos.paxos.messages.local import Begin, Deposed, FindDecision, Following, Message, Undecided
-from redpaxos.paxos.published.channels import JsonAnnouncer
+from redpaxos.paxos.published.announcements import JsonAnnouncer
 from redpaxos.paxos.replica.compaction import Compaction
 from redpaxos.paxos.replica.completeness import Completeness
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck

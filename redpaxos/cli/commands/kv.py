@@ -403,7 +403,7 @@ def _parse(text: bytes) -> "tuple[list[Condition], list[Operation], list[Operati
     """Return a transaction's conditions, its `then` operations and its `else` operations."""
     import msgspec
 
-    from redpaxos.paxos.published.channels import why_not_json
+    from redpaxos.paxos.published.json_text import why_not_json
 
     try:
         if not text or text.isspace():
@@ -432,7 +432,7 @@ def _check_extent(text: bytes) -> None:
     """Reject a transaction that would exhaust memory if it were decoded."""
     import msgspec
 
-    from redpaxos.paxos.published.channels import outside_strings
+    from redpaxos.paxos.published.json_text import outside_strings
     from redpaxos.rpc.arguments import SIZE_LIMIT
 
     msgspec.json.decode(text, type=msgspec.Raw)  # Checks the syntax without building objects.

@@ -92,7 +92,7 @@ MUTANTS = (
     ),
     Mutant(
         "the answer to a reused id is not marked as repeated",
-        "channels:repetition",
+        "announcements:repetition",
         "repeated=True",
         "repeated=False",
         "a publisher can tell its own entry from another's",

@@ -83,7 +83,7 @@ _APPENDS = (
     ),
     Mutant(
         "a repeat in another stream does not differ",
-        "commands:_has_values",
+        "command_checks:has_values",
         "has_streams and command.values",
         "command.values",
         "a publisher learns that its id was used for another proposal",

@@ -4,7 +4,7 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import NOTHING, Announcement, Effects
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Elected, Executed
-from redpaxos.paxos.published.channels import JsonAnnouncer, chosen
+from redpaxos.paxos.published.announcements import JsonAnnouncer, chosen
 from redpaxos.paxos.values import Entry
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST
 

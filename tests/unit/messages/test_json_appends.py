@@ -8,7 +8,7 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import JsonCommands, JsonRead
 from redpaxos.paxos.messages.log import Selection
-from redpaxos.paxos.published.channels import parse_plain, parse_proposal, parse_request
+from redpaxos.paxos.published.parsing import parse_plain, parse_proposal, parse_request
 from redpaxos.paxos.releases import APPEND_RELEASE, REPLY_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command
 

@@ -14,24 +14,11 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.published import channels as json_channels
 from redpaxos.paxos.published.address import Address, address_of, is_read
-from redpaxos.paxos.published.channels import (
-    CHOSEN,
-    REJECTED,
-    check_decree,
-    check_id,
-    check_json,
-    check_machine,
-    check_size,
-    check_stored_json,
-    chosen,
-    malformed,
-    outside_strings,
-    overload,
-    parse_proposal,
-    rejection,
-    repetition,
-)
-from redpaxos.paxos.requests.commands import rejection_reason
+from redpaxos.paxos.published.announcements import chosen, malformed, overload, rejection, repetition
+from redpaxos.paxos.published.channels import CHOSEN, REJECTED
+from redpaxos.paxos.published.json_text import check_json, check_stored_json, outside_strings
+from redpaxos.paxos.published.parsing import check_decree, check_id, check_machine, check_size, parse_proposal
+from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
 from tests.unit.node_context import BLUE

@@ -9,7 +9,8 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import JsonRead
 from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.published.address import Address, address_of
-from redpaxos.paxos.published.channels import Proposal, malformed, parse_request
+from redpaxos.paxos.published.announcements import malformed
+from redpaxos.paxos.published.parsing import Proposal, parse_request
 from redpaxos.paxos.values import Command
 
 PLAIN = Proposal(LOG, Command("", b"1"))

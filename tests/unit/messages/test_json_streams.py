@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.messages.log import Selection
-from redpaxos.paxos.published.channels import parse_plain, parse_request
+from redpaxos.paxos.published.parsing import parse_plain, parse_request
 from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
 from redpaxos.paxos.values import Append, Part
 

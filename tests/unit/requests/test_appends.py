@@ -33,7 +33,7 @@ from redpaxos.paxos.messages.wire import (
     Promise,
     SubmitAppend,
 )
-from redpaxos.paxos.published.channels import parse_request
+from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.replica.appender import Appender
 from redpaxos.paxos.replica.purge import PURGE

@@ -10,7 +10,7 @@ from redpaxos.paxos.effects import NOTHING, Effects, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Following, JsonRequest, Propose, Withdrawn
 from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind
-from redpaxos.paxos.published.channels import repetition
+from redpaxos.paxos.published.announcements import repetition
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry

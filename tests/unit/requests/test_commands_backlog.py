@@ -3,7 +3,7 @@
 from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, Following, JsonCommands, Propose
-from redpaxos.paxos.published.channels import as_replies, chosen, repetition, with_replies
+from redpaxos.paxos.published.announcements import as_replies, chosen, repetition, with_replies
 from redpaxos.paxos.replica.appender import Appender
 from redpaxos.paxos.requests.commands import BACKLOG, CommandHandler
 from redpaxos.paxos.settings import Settings

@@ -23,7 +23,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, Decided, Outcome, OutcomeKind, Query, Submit
-from redpaxos.paxos.published.channels import repetition
+from redpaxos.paxos.published.announcements import repetition
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.decrees import (
     DEFERRED,

@@ -10,7 +10,7 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.messages.local import Chosen, Deposed, JsonRead
 from redpaxos.paxos.messages.log import IdPosition, LookUpId, Selection
 from redpaxos.paxos.published.address import is_read
-from redpaxos.paxos.published.channels import parse_request
+from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.requests.id_lookups import IdLookupHandler
 from redpaxos.paxos.values import Command, Trim, Upgrade
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch

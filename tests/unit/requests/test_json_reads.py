@@ -11,7 +11,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Deposed, Elected, Expired, JsonRead, Message
 from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
-from redpaxos.paxos.published.channels import chosen_text
+from redpaxos.paxos.published.announcements import chosen_text
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.json_reads import NEXT_READ, JsonReadHandler
 from redpaxos.paxos.requests.queries import EndConfirmed, QueryHandler

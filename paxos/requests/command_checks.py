@@ -1,0 +1,54 @@
+"""Validate a command for the log, and compare it with entries."""
+
+from collections.abc import Sequence
+from itertools import groupby
+
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.published.json_text import check_stored_json
+from redpaxos.paxos.published.parsing import check_id
+from redpaxos.paxos.published.streams import check_parts
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.values import Append, Command, Entry, LogCommand, Part
+
+
+def has_values(command: LogCommand, entries: Sequence[Entry]) -> bool:
+    """Return whether these entries have the command's values, in the same streams."""
+    parts = command.parts if isinstance(command, Append) else ()
+    has_streams = [Part(part.stream, part.count) for part in parts] == list(_parts_of(entries))
+    return has_streams and command.values == tuple([entry.value for entry in entries])
+
+
+def _parts_of(entries: Sequence[Entry]) -> tuple[Part, ...]:
+    """Return the parts, without conditions, of the append that became these entries."""
+    streams = groupby([entry.stream for entry in entries if entry.stream])
+    return tuple([Part(stream, len(list(own))) for stream, own in streams])
+
+
+def unconditional_command(entries: Sequence[Entry]) -> LogCommand:
+    """Return the command without an id or conditions that becomes these entries."""
+    first = entries[0]
+    if not first.count and not first.stream:
+        return Command("", first.value)
+    return Append("", tuple([entry.value for entry in entries]), bool(first.count), parts=_parts_of(entries))
+
+
+def value_bytes_of(command: LogCommand) -> int:
+    """Return the total size of a command's values, which the `value_bytes` setting limits."""
+    return len(command.value) if isinstance(command, Command) else sum(map(len, command.values))
+
+
+def rejection_reason(command: LogCommand, settings: Settings) -> str:
+    """Return why a command can never be proposed, or an empty string."""
+    if (size_bytes := value_bytes_of(command)) > settings.value_bytes:
+        subject = "the value has" if len(command.values) == 1 else "together, the values have"
+        return f"{subject} {size_bytes} bytes, at most {settings.value_bytes} are allowed"
+    try:
+        check_id(command.id)
+        if isinstance(command, Append):
+            check_id(command.after)
+            check_parts(command)
+        for value in command.values:
+            check_stored_json(value)  # Restored commands are validated here too.
+    except MalformedError as error:
+        return str(error)
+    return ""
