@@ -8,41 +8,43 @@
             # Applied only while the lock is held.
             cluster.kv.txn([lock.guard], [Put("invoice/42", b"paid")])
 
-For users
-    client/        the client, which creates everything else
-    kv             the key-value store
-    locks/         locks with fencing tokens, and leaders
-    recipes/       a semaphore, a read-write lock, a queue, counters, a barrier, a party
-    machine        client of a custom state machine
-    asyncio/       the client API for asyncio
-    redis/         a drop-in replacement for redis-py's lock
-    celery/        schedulers for Celery's beat, and a task that runs once
-    once/          runs a function once for each key
-    apscheduler/   a job store that several schedulers share
-    decisions      the result of a proposal
-    errors         the errors, by the outcome of the request
-    node/          runs a node; serve() starts one inside your program
-    textbook       the three roles of Paxos, as Pykka actors
-    testing/       a whole cluster inside a test, and the tests for a custom transport
-    simulation/    simulated clusters, and fixtures for pytest
+The main job, which is to agree on a log of published proposals, needs only the core. A star marks what programs import.
 
-Inside
-    rpc/           sends a client's requests and receives the responses
-    channels/      the names of the channels, and the numbers of the frames on them
-    admin/         what operators do: health, members, backups
-    tracing/       shows the protocol: events, lines and sequence diagrams
-    gateway/       serves Redis clients, for `redpaxos gateway run`
-    config/        reads options and secrets, from the environment and the configuration file
-    classes/       replicated classes
-    iteration      keeps a watch or another iteration from ending silently after an exception
-    support/       the lowest layer: helpers for durations, signatures, threads and text
-    version        the version of the package, which is `redpaxos.__version__`
-    cli/           the command line
-
-Packages at the top of the repository
-    paxos/         the protocol, pure
+The core
+    paxos/         the protocol, pure; like the next two, it lies at the top of the repository
     actors/        the Pykka actors that run it
     transport/     carries their messages
+    textbook       * the three roles of Paxos, as Pykka actors
+    node/          * runs a node; serve() starts one inside your program
+    client/        * the client: proposes and reads entries, and creates the objects of the add-ons
+    decisions      * the result of a proposal
+    errors         * the errors, by the outcome of the request
+    iteration      * the stoppable iterator of a watch or of the log
+    version        the version of the package, which is `redpaxos.__version__`
+    rpc/           sends a client's requests and receives the responses
+    channels/      the names of the channels, and the numbers of the frames on them
+    config/        reads options and secrets, from the environment and the configuration file
+    support/       the lowest layer: helpers for durations, signatures, threads and text
+
+Add-ons, built on the log
+    kv             * the key-value store
+    locks/         * locks with fencing tokens, and leaders
+    recipes/       * a semaphore, a read-write lock, a queue, counters, a barrier, a party
+    machine        * client of a custom state machine
+    classes/       runs a plain Python class as a state machine
+    asyncio/       * the client API for asyncio
+    redis/         * a drop-in replacement for redis-py's lock
+    once/          * runs a function once for each key
+    celery/        * schedulers for Celery's beat, and a task that runs once
+    apscheduler/   * a job store that several schedulers share
+    gateway/       serves Redis clients, for `redpaxos gateway run`
+
+Tools
+    cli/           the command line
+    admin/         what operators do: health, members, backups
+    tracing/       shows the protocol: events, lines and sequence diagrams
+    testing/       * a whole cluster inside a test, and the tests for a custom transport
+    simulation/    * simulated clusters, and fixtures for pytest
 
 The marker PYTEST_DONT_REWRITE keeps pytest from warning a program that imports redpaxos before it calls pytest.main().
 """

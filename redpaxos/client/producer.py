@@ -44,7 +44,7 @@ class Producer(Described):
       than `duplicate_window_days` too, its `revision` and `version` may be 0.
     - A resent value whose entry is trimmed must have exactly the same JSON text. The entry of a resent value has
       `is_repeat`.
-    - The cluster keeps the progress of an id in the key `redpaxos/producer/ID`, of at most about 3 KB. The key lasts
+    - The cluster keeps the progress of an id in the key `ids/producer/#/ID`, of at most about 3 KB. The key lasts
       for `duplicate_window_days` after the id's last use, or for 30 days while all nodes run 0.7. An open producer
       keeps renewing it. Without the key, an id whose first value is trimmed starts again at that value.
     - That key is part of every backup, and is written even if the quota is used up. It is valid only with its own log,

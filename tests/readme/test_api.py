@@ -54,7 +54,7 @@ def examples(tree):
 
 
 def test_the_reference_has_all_that_the_package_offers_to_users():
-    offered = re.findall(r"^ +(\w+)", redpaxos.__doc__.partition("For users")[2].partition("\n\n")[0], re.MULTILINE)
+    offered = re.findall(r"^ +(\w+)/? +\* ", redpaxos.__doc__, re.MULTILINE)
     shown = {name.split(".")[1] for member in EVERYTHING.values() if "." in (name := getattr(member, "__module__", ""))}
     assert offered
     assert [name for name in offered if name not in shown] == []
