@@ -32,7 +32,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from redpaxos.config.variables import warn_of_unknown_variables
 from redpaxos.errors import AddressError, RejectedError
-from redpaxos.paxos.aliases import ALIASES, alias_conflict, name_with_alias, resolve_aliases
+from redpaxos.paxos.aliases import ALIASES, ORIGINALS, alias_conflict, name_with_alias, resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
@@ -383,7 +383,8 @@ def _checked(where: str, table: dict[str, Any], kind: type[ConfigFile] | type[Se
     for key, value in table.items():
         name = ALIASES.get(key, key)
         if name not in names:
-            raise ConfigurationError(f"{where}unknown key {key!r}; the keys are {', '.join(names)}")
+            keys = ", ".join(each for each in names if each != ORIGINALS)
+            raise ConfigurationError(f"{where}unknown key {key!r}; the keys are {keys}")
         if table.get(name, value) != value and name != key:
             raise ConfigurationError(f"{where}{alias_conflict(key, name)}")
         if reason := why_invalid(key, value, kind.__annotations__[name]):

@@ -1,10 +1,12 @@
 """Settings that cannot work are refused with a message that names them."""
 
 import math
+from pathlib import Path
 
 import msgspec
 import pytest
 
+from redpaxos.config import read_config
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.settings import SETTING_NAMES, Settings, batch_limit
@@ -72,3 +74,10 @@ def test_the_default_batch_shrinks_to_fit_beside_a_large_value(room_kibibytes: i
 
 def test_a_time_of_a_whole_day_is_accepted() -> None:
     Settings(request_timeout_seconds=86_400).checked()
+
+
+def test_the_error_for_an_unknown_key_lists_only_settings(tmp_path: Path) -> None:
+    path = tmp_path / "config.toml"
+    path.write_text("[settings]\nheartbeat = 1")
+    with pytest.raises(ConfigurationError, match=f"the keys are {', '.join(SETTING_NAMES)}$"):
+        read_config(path)
