@@ -26,6 +26,10 @@ _NOT_RETAINED = (f"group_name < '{LOG}'", f"group_name = '{LOG}' AND slot >= {TR
 _HAS_REVISION = "SELECT 1 FROM revision WHERE group_name = ? AND first_revision = ? AND slot = ?"
 _LAST_REVISION = """SELECT * FROM revision WHERE group_name = ? AND first_revision < ?
     ORDER BY first_revision DESC, slot DESC LIMIT 1"""
+# Whether an index entry leads to a row with the same key. A plain query takes the key from the index alone.
+_IS_OWN_ROW = """(SELECT own.group_name IS {table}.group_name AND own.slot IS {table}.slot
+    FROM {table} AS own WHERE own.rowid = {table}.rowid)"""
+_HAS_INDEX = "SELECT 1 FROM sqlite_master WHERE type = 'index' AND tbl_name = ?"
 _MAX_INTEGER = 2**63 - 1
 
 
@@ -58,12 +62,32 @@ class Checks:
         """
         group, slot = row[:2]
         if type(group) is str and type(slot) is int:
+            self.require_own_row(table, group, slot)
             if table == "learned":
                 return Damage("learned", group, slot)
             known = self._read_one("known_chosen", schema.READ_KNOWN_CHOSEN, group)
             if table == "voted" and slot < max(chosen_through, known[1] if known else 0):
                 return Damage("vote", group, slot)
         raise self.wrong_checksum(table)
+
+    def require_own_row(self, table: str, group: str, slot: int) -> None:
+        """Raise StoreDamagedError if the table's index leads from this slot to another row.
+
+        Repairing or removing the slot would destroy that row.
+        """
+        if self._has_index(table):
+            statement = f"SELECT {_IS_OWN_ROW.format(table=table)} FROM {table} WHERE group_name = ? AND slot = ?"
+            if self._connection.execute(statement, (group, slot)).fetchone() not in (None, (1,)):
+                raise self._stale(table)
+
+    def _has_index(self, table: str) -> bool:
+        return self._connection.execute(_HAS_INDEX, (table,)).fetchone() is not None
+
+    def _checked_term(self, table: str) -> str:
+        """Return the SQL for a row's term of the sum. It is NULL if the index leads to a row with another key."""
+        if not self._has_index(table):
+            return term(table)
+        return f"CASE WHEN {_IS_OWN_ROW.format(table=table)} THEN {term(table)} END"
 
     def _read_one(self, table: str, statement: str, *keys: str | int) -> Row | None:
         row: Row | None = self._connection.execute(statement, keys).fetchone()
@@ -90,7 +114,7 @@ class Checks:
         """
         total = 0
         for condition in _NOT_RETAINED if table == "learned" and not is_complete else ("1",):
-            for row in self._connection.execute(_in_key_order(table, f"*, {term(table)}", condition)):
+            for row in self._connection.execute(_in_key_order(table, f"*, {self._checked_term(table)}", condition)):
                 total += self._term_of(table, row)
                 yield row[:-1]
         sums[table] = total
@@ -104,7 +128,7 @@ class Checks:
     def sum_of(self, table: str) -> int:
         """Return a table's sum, without checking its rows."""
         # Without the limit, SQLite would ignore the order.
-        terms = _in_key_order(table, f"{term(table)} AS term") + " LIMIT -1"
+        terms = _in_key_order(table, f"{self._checked_term(table)} AS term") + " LIMIT -1"
         return int(self._connection.execute(f"SELECT coalesce(sum(term), 0) FROM ({terms})").fetchone()[0])
 
     def require_whole(self, table: str) -> None:
@@ -217,7 +241,7 @@ class Checks:
         keys = ", ".join(KEYS[table])
         key_count = len(KEYS[table])
         condition = f"({keys}) > ({', '.join('?' * key_count)})" if self._key else "1"
-        statement = _in_key_order(table, f"*, {term(table)}", condition)
+        statement = _in_key_order(table, f"*, {self._checked_term(table)}", condition)
         checked_bytes = 0
         added = 0
         revision = None
