@@ -240,6 +240,9 @@ class Leader(Side):
 class Surroundings:
     """Simulates the acceptors and the client of both leaders. Responses may be delayed, duplicated or lost."""
 
+    # Pairs of the cluster version at the start and the highest one.
+    releases = ((4, 4), (4, 5), (5, 5), (6, 6))
+
     def __init__(self, seed, counts, *, is_mixed):
         # Whether commands, watches and readers of the log come between the operations.
         self.is_mixed = is_mixed
@@ -248,7 +251,7 @@ class Surroundings:
         self.counts = counts
         self.members = tuple(f"n{number}" for number in range(1, seed % 5 + 2))
         self.votes_inline = chance.random() < 0.6
-        release, max_cluster_version = chance.choice(((4, 4), (4, 5), (5, 5), (6, 6)))
+        release, max_cluster_version = chance.choice(self.releases)
         settings = Settings(
             max_cluster_version=max_cluster_version,
             quorum_first=chance.random() < 0.8,
@@ -418,11 +421,39 @@ class Surroundings:
                 self.waiting.append((member, LeaderConfirmed(ballot, number)))
 
 
-def compare_leaders(seeds, *, is_mixed):
+class Publishers(Surroundings):
+    """Publishes every kind of append to a leader that has no session."""
+
+    releases = ((7, 7), (7, 8), (8, 8), (8, 8))
+
+    def open_session(self):
+        pass
+
+    def command_or_watch(self):
+        chance = self.chance
+        self.request_count += 1
+        number, value, stream = self.request_count, chance.randrange(3), chance.choice("ab")
+        last_revision = self.pair.plain.role(Replica).next_revision - chance.choice((1, 2))
+        parts = [{"stream": "a", "values": [value]}, {"stream": "b", "values": [1], "if_version": chance.randrange(3)}]
+        requests = [
+            {"value": value},
+            {"values": [value, 2]},
+            {"value": value, "stream": stream},
+            {"value": value, "stream": stream, "if_version": chance.randrange(4)},
+            {"value": value, "if_last_revision": last_revision},
+            {"value": value, "after": str(number - chance.randrange(1, 4))},
+            {"appends": parts},
+        ]
+        request = chance.choice(requests) | chance.choice(({}, {"reply": "r"}))
+        request |= chance.choices(({"id": str(number)}, {"id": str(number - chance.randrange(5))}, {}), (5, 2, 2))[0]
+        return self.pair.step(lambda side: side.publish(json.dumps(request).encode()), request)
+
+
+def compare_leaders(seeds, *, is_mixed, kind=Surroundings):
     """Run a pair of leaders for each seed, and return how often each case has occurred."""
     counts = Counter()
     for seed in seeds:
-        surroundings = Surroundings(seed, counts, is_mixed=is_mixed)
+        surroundings = kind(seed, counts, is_mixed=is_mixed)
         for _ in range(STEP_COUNT):
             surroundings.step()
         pair = surroundings.pair
@@ -442,6 +473,12 @@ def test_commands_and_watches_get_the_same_answers_on_the_fast_path(seed_count):
     assert all(counts[kind, True] > 100 for kind in ("Call", "Submit", "Command")), counts
     assert counts["repeated"] > 10
     assert counts["answered"] > 50
+
+
+@pytest.mark.parametrize("seed_count", [10, pytest.param(300, marks=pytest.mark.prove)])
+def test_published_appends_get_the_same_answers_on_the_fast_path_of_a_leader_without_sessions(seed_count):
+    counts = compare_leaders(range(seed_count), is_mixed=True, kind=Publishers)
+    assert counts["dict", True] > 100, counts
 
 
 def test_a_leader_with_its_fast_path_does_what_one_without_does():

@@ -447,3 +447,13 @@ def test_a_batch_whose_values_a_full_backlog_has_dropped_is_never_confirmed_as_a
 def test_a_client_is_told_whether_its_request_was_a_repeat():
     leader = Leader()
     assert [leader.submit(Append("x", (b"1",))).is_repeat for _ in range(2)] == [False, True]
+
+
+def test_the_fast_path_declines_a_late_proposal_whose_decision_was_evicted(monkeypatch):
+    monkeypatch.setattr("redpaxos.paxos.requests.early_decisions._LIMIT_COUNT", 1)
+    handler = CommandHandler(LOG, context(), empty_store())
+    entries = (Entry(1, 0, COMPETING_BALLOT, "", b"0"), Entry(2, 0, COMPETING_BALLOT, "", b"1"))
+    # The last message consumes the only decision that was kept.
+    for message in (FOLLOWS, Executed(0, COMPETING_BALLOT, entries), *LEADS, published({"value": 1})):
+        handler.handle("p1", message)
+    assert not handler.fits_fast_path(published({"value": 0}))
