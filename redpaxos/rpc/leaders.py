@@ -156,7 +156,7 @@ class LeaderFinder:
             problem = f"{what} requires redpaxos 0.{release}, but the cluster version is 0.{connection.release}"
             advice = (
                 "upgrade all nodes and keep them running to finalize the upgrade; redpaxos status shows which are "
-                "pending"
+                "pending, or held back by their setting max_cluster_version"
             )
             raise RejectedError(f"{problem}: {advice}")
 
