@@ -8,10 +8,11 @@
             # Applied only while the lock is held.
             cluster.kv.txn([lock.guard], [Put("invoice/42", b"paid")])
 
-The main job, which is to agree on a log of published proposals, needs only the core. A star marks what programs import.
+The main job is to agree on a log of published proposals. Its logic is in the core, and tools start, watch and test it.
+A star marks what programs import. The first three packages lie at the top of the repository.
 
 The core
-    paxos/         the protocol, pure; like the next two, it lies at the top of the repository
+    paxos/         the protocol, pure
     actors/        the Pykka actors that run it
     transport/     carries their messages
     textbook       * the three roles of Paxos, as Pykka actors

@@ -1,8 +1,8 @@
 """The interface of a replicated class, which is all that the replica and the request handlers know of one.
 
-Such a machine executes no call itself. The leader's *runner* executes the call outside the replica, and the log carries
-the resulting *change*. Before release 5 the log carried the calls, and the state that they produced is the *old state*.
-A *conversion* is the change that replaces an old state. redpaxos/classes/ has the implementation.
+The leader's *runner* executes each call outside the replica, and the log carries the resulting *change*. Before release
+5 the log carried the calls, and every replica executed them. The state that such calls have produced is the *old
+state*, and a *conversion* is the change that replaces it. redpaxos/classes/ has the implementation.
 """
 
 from abc import ABC, abstractmethod
@@ -49,7 +49,7 @@ class ClassRunner(Protocol):
     warnings: tuple[str, ...]
 
     def override_warnings(self, skipped_count: int) -> list[str]:
-        """Return a warning for each constant whose stored value overrides the code, except for the first ones."""
+        """Return a warning for each constant whose stored value overrides the code, after the first `skipped_count`."""
         ...
 
     def run(self, job: Any) -> tuple[list[bytes], list[bytes]]:
@@ -60,7 +60,7 @@ class ClassRunner(Protocol):
 class ClassMachine(Machine, ABC):
     """The state of one replicated class in one replica.
 
-    This is a base class and not a protocol, so that no user's machine is taken for one by its attributes.
+    This is a base class and not a protocol, because a user's own machine might happen to have the same attributes.
     """
 
     # Whether the state was produced by calls in the log, or by a snapshot of them.
@@ -82,7 +82,7 @@ class ClassMachine(Machine, ABC):
     @property
     @abstractmethod
     def needs_code(self) -> bool:
-        """Whether this replica has executed a call, or may yet do so."""
+        """Whether this replica needs the code of the class, because it has executed a call or may yet do so."""
 
     @property
     @abstractmethod

@@ -310,7 +310,7 @@ class Runner:
         self._memo_uses: set[tuple[str, tuple[type, str]]] = set()
 
     def override_warnings(self, skipped_count: int) -> list[str]:
-        """Return a warning for each constant in `overridden`, except for the first ones."""
+        """Return a warning for each constant in `overridden`, after the first `skipped_count`."""
         return list(map(describe_override, self.overridden[skipped_count:]))
 
     def run(self, job: RunnerJob) -> tuple[list[bytes], list[bytes]]:
