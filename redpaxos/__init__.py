@@ -174,7 +174,7 @@ def connect(
     """
     from redpaxos.client.environment import Target
     from redpaxos.client.explicit import options_for
-    from redpaxos.config import given_arguments, read_options, with_arguments
+    from redpaxos.config.options import given_arguments, read_options, with_arguments
 
     if url is not None and transport is not None:
         raise AddressError("pass either a URL or a transport, not both")

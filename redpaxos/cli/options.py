@@ -68,7 +68,7 @@ class Cluster(NamedTuple):
     @property
     def servers(self) -> "Servers":
         """The URLs, with the source of their credentials if there is one."""
-        from redpaxos.config import servers_in
+        from redpaxos.config.options import servers_in
 
         return servers_in(self._asdict(), self.redis)
 
@@ -91,7 +91,7 @@ class Cluster(NamedTuple):
         """
         from redpaxos.channels.names import check_name
         from redpaxos.client import Client
-        from redpaxos.config import secret_in
+        from redpaxos.config.options import secret_in
         from redpaxos.transport.base import TransportDownError, TransportError
 
         check_name("cluster", self.name)
@@ -184,7 +184,7 @@ class FilePath(click.types.StringParamType):
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
         """Return the path with ~ expanded."""
-        from redpaxos.config import expand_home
+        from redpaxos.config.options import expand_home
 
         return expand_home(super().convert(value, param, ctx))
 
@@ -439,7 +439,7 @@ def _load_config(context: click.Context, parameter: click.Parameter, value: str 
     """Read the file of --config, and make its values the defaults of the command's other options."""
     if value is None:
         return
-    from redpaxos.config import read_config, variable_of
+    from redpaxos.config.options import read_config, variable_of
 
     config = read_config(Path(value))
     # A key sets the same option as its variable, so the gateway's `listen` does not set `elect --listen`.
@@ -480,7 +480,7 @@ def _read_secret(file: str | None, option: str) -> bytes:
     """Return the secret in the option's file, or b"" without a file. A bad file is a usage error."""
     if file is None:
         return b""
-    from redpaxos.config import read_secret
+    from redpaxos.config.options import read_secret
     from redpaxos.paxos.errors import ConfigurationError
 
     try:

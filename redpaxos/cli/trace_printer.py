@@ -15,7 +15,7 @@ from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.cli.slot_printer import describe_operation
-from redpaxos.config import secret_in
+from redpaxos.config.options import secret_in
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import BROADCAST_TARGETS, EVERYONE
 from redpaxos.paxos.groups import decree_group

@@ -11,7 +11,7 @@ from typing import Any, NamedTuple, Self
 
 from redpaxos.channels.names import check_name
 from redpaxos.client import Client
-from redpaxos.config import secret_in, servers_in, timeout_in
+from redpaxos.config.options import secret_in, servers_in, timeout_in
 from redpaxos.errors import AddressError, NotDoneError
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret

@@ -11,7 +11,7 @@ from functools import lru_cache
 from typing import Any
 
 from redpaxos.client.environment import DEFAULT_REDIS
-from redpaxos.config import CREDENTIALS_OPTIONS, expand_home, read_options, read_variables, variable_of
+from redpaxos.config.options import CREDENTIALS_OPTIONS, expand_home, read_options, read_variables, variable_of
 from redpaxos.errors import AddressError
 from redpaxos.paxos.aliases import with_aliases
 from redpaxos.transport.base import TransportUrlError

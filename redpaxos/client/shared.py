@@ -22,7 +22,7 @@ from weakref import finalize, ref
 
 from redpaxos.client import Client
 from redpaxos.client.environment import Target
-from redpaxos.config import CREDENTIALS_OPTIONS, expand_home, read_options, variable_of
+from redpaxos.config.options import CREDENTIALS_OPTIONS, expand_home, read_options, variable_of
 from redpaxos.errors import RejectedError
 from redpaxos.kv import KeyValueStore
 from redpaxos.paxos.aliases import with_aliases

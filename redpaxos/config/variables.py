@@ -12,7 +12,7 @@ from redpaxos.paxos.aliases import ALIASES
 from redpaxos.support.text import printable
 
 _PREFIX = "REDPAXOS_"
-# The variables of the options, without the prefix. Importing them from config/__init__.py would slow down `--help`.
+# The variables of the options, without the prefix. Importing them from options.py would slow down `--help`.
 OPTIONS = (
     *("CONFIG", "CLUSTER", "CLUSTER_ID", "REDIS", "TIMEOUT", "OUTPUT", "LOG_LEVEL", "LOG_FORMAT", "HTTP"),
     *("SECRET_FILE", "SECOND_SECRET_FILE", "CREDENTIALS_FILE", "CREDENTIALS_COMMAND"),

@@ -16,7 +16,7 @@ from concurrent.futures import ThreadPoolExecutor
 import msgspec
 from msgspec import Struct
 
-from redpaxos.config import read_toml
+from redpaxos.config.options import read_toml
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway.commands import checked_name
 from redpaxos.gateway.passwords import DECOY, is_hash, verify_password

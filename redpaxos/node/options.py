@@ -16,7 +16,7 @@ from redpaxos.actors.storage.system import require_disk_stores
 from redpaxos.classes.replicated import missing_class, require_loaded
 from redpaxos.classes.wrapping import as_machine
 from redpaxos.client.environment import Target
-from redpaxos.config import expand_home, given_arguments, parsed_option, read_options, with_arguments
+from redpaxos.config.options import expand_home, given_arguments, parsed_option, read_options, with_arguments
 from redpaxos.errors import AddressError, NodeFailedError, RejectedError
 from redpaxos.node.config import NodeConfig, settings_as_numbers
 from redpaxos.node.node import Node

@@ -12,7 +12,7 @@ from redis.credentials import UsernamePasswordCredentialProvider
 
 from redpaxos.client import Client
 from redpaxos.client.shared import shared_client
-from redpaxos.config import variable_of
+from redpaxos.config.options import variable_of
 from redpaxos.errors import AddressError, NotDoneError
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.redis.address import addresses_of_client

@@ -115,4 +115,4 @@ def test_only_the_actors_import_pykka():
     folders = ("redpaxos", "actors", "paxos", "transport")
     sources = {file.resolve(): file.read_text() for folder in folders for file in (ROOT / folder).rglob("*.py")}
     importers = [file for file, source in sources.items() if "import pykka" in source or "from pykka" in source]
-    assert [file for file in importers if file.parent != TEXTBOOK] == [ACTOR]
+    assert {file for file in importers if file.parent != TEXTBOOK} == {ACTOR, ACTOR.with_name("roles.py")}

@@ -9,7 +9,7 @@ import pytest
 from redpaxos import AddressError, connect, serve
 from redpaxos.asyncio import connect as connect_for_tasks
 from redpaxos.cli.child_process import Supervised
-from redpaxos.config import servers_in
+from redpaxos.config.options import servers_in
 from redpaxos.transport.base import ServerStats, TransportStats
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.redis import threaded

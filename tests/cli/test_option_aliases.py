@@ -12,7 +12,7 @@ from redpaxos.cli import cli
 from redpaxos.cli.child_environment import environment_of
 from redpaxos.cli.options import Cluster
 from redpaxos.client.environment import Target
-from redpaxos.config import read_config, read_options
+from redpaxos.config.options import read_config, read_options
 from redpaxos.node.options import _gather
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import Settings

@@ -9,7 +9,7 @@ from click.shell_completion import ShellComplete
 from redpaxos.cli import cli
 from redpaxos.cli.completion import BashCompletion
 from redpaxos.cli.options import Seconds
-from redpaxos.config import read_config, read_options, timeout_in
+from redpaxos.config.options import read_config, read_options, timeout_in
 from redpaxos.gateway.passwords import DECOY
 from redpaxos.gateway.users import read_users
 from redpaxos.paxos.errors import ConfigurationError

@@ -11,7 +11,7 @@ from click import BadParameter
 from redpaxos.cli.commands.kv import _bytes_of
 from redpaxos.cli.input import value_of
 from redpaxos.cli.options import FilePath, _read_secret
-from redpaxos.config import read_config
+from redpaxos.config.options import read_config
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Codec, Envelope
 from tests.cli.conftest import Redpaxos, said

@@ -5,11 +5,12 @@ import asyncio
 import pytest
 
 import redpaxos.asyncio
-from redpaxos import AddressError, connect, serve, textbook, variables
+from redpaxos import AddressError, connect, serve, textbook
 from redpaxos.cli import cli
 from redpaxos.cli.variables import command_variables
 from redpaxos.client.shared import client_of
-from redpaxos.config import ConfigFile
+from redpaxos.config import variables
+from redpaxos.config.options import ConfigFile
 from tests.logs import messages_from
 
 WARNING = "unknown environment variable REDPAXOS_SECRET is ignored; did you mean REDPAXOS_SECRET_FILE?"

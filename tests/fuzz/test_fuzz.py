@@ -17,7 +17,7 @@ from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.channels.names import Channels
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.messages.codec import Codec, Envelope
-from redpaxos.paxos.published import channels as json_channels
+from redpaxos.paxos.published import json_text, parsing
 from redpaxos.rpc.connection import Connection
 from tests.fuzz.campaign import BLOCK_COUNT, replay, run
 from tests.fuzz.range import TARGETS
@@ -105,8 +105,8 @@ MUTANTS: dict[str, Callable[[], AbstractContextManager[Any]]] = {
     ),
     "a signature is not looked at": lambda: patch.object(Codec, "decode", _decode_signed),
     "a client does not count": lambda: patch.object(Connection, "receive", _receive_uncounted),
-    "the JSON channel takes any depth": lambda: patch.object(json_channels, "_DEPTH", 10**9),
-    "the JSON channel takes any id": lambda: patch.object(json_channels, "_ID_CHARACTERS", 10**9),
+    "the JSON channel takes any depth": lambda: patch.object(json_text, "_DEPTH", 10**9),
+    "the JSON channel takes any id": lambda: patch.object(parsing, "_ID_CHARACTERS", 10**9),
 }
 
 

@@ -10,7 +10,7 @@ import redpaxos
 import redpaxos.asyncio
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client.environment import Target
-from redpaxos.config import read_options
+from redpaxos.config.options import read_options
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.open import open_transport
 from tests.integration.cluster import eventually

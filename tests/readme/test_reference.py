@@ -7,7 +7,7 @@ from docs.drawing.reference import with_current_tables
 from redpaxos import errors
 from redpaxos.cli import cli
 from redpaxos.cli.exit_codes import ExitCode, exit_code_of
-from redpaxos.config import ConfigFile, read_config
+from redpaxos.config.options import ConfigFile, read_config
 from redpaxos.gateway.serving import monitoring
 from redpaxos.node import metrics
 from redpaxos.paxos.aliases import ALIASES

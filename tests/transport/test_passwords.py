@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.config import secret_in
+from redpaxos.config.options import secret_in
 from redpaxos.transport import passwords
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.credentials import WithLogin

@@ -6,7 +6,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from redpaxos.config import read_config
+from redpaxos.config.options import read_config
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.settings import SETTING_NAMES, Settings, batch_limit

@@ -148,7 +148,7 @@ def doctor(
     """
     from redpaxos.admin.doctor import examine
     from redpaxos.channels.names import check_name
-    from redpaxos.config import servers_in
+    from redpaxos.config.options import servers_in
     from redpaxos.transport.redis.urls import find_addresses
 
     if not (urls or redis):
@@ -193,7 +193,7 @@ def _settings_finding(cluster: Cluster, secret_file: str | None, second_secret_f
     """Compare the nodes' settings. An error only makes the result unknown, since the server may still be suitable."""
     from redpaxos.admin.doctor import Finding, compare_settings
     from redpaxos.admin.report import read_reports
-    from redpaxos.config import read_secret
+    from redpaxos.config.options import read_secret
 
     try:
         secret, second_secret = (read_secret(file) if file else b"" for file in (secret_file, second_secret_file))
@@ -216,7 +216,7 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """
     from redpaxos.admin.bug_report import changed_settings, server_findings, shown_options, versions
     from redpaxos.channels.names import check_name
-    from redpaxos.config import read_options
+    from redpaxos.config.options import read_options
     from redpaxos.transport.redis.urls import find_addresses
 
     check_name("cluster", cluster.name)

@@ -12,7 +12,7 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.published import channels as json_channels
+from redpaxos.paxos.published import json_text
 from redpaxos.paxos.published.address import Address, address_of, is_read
 from redpaxos.paxos.published.announcements import chosen, malformed, overload, rejection, repetition
 from redpaxos.paxos.published.channels import CHOSEN, REJECTED
@@ -223,7 +223,7 @@ def test_what_release_4_accepted_is_accepted_alongside_its_nodes_and_from_its_ba
 
 @pytest.mark.parametrize("piece_bytes", range(1, 8))
 def test_strings_are_left_out_wherever_a_piece_ends(piece_bytes: int, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(json_channels, "_PIECE_BYTES", piece_bytes)
+    monkeypatch.setattr(json_text, "_PIECE_BYTES", piece_bytes)
     text = json.dumps(["\\", '"[', {"": '\\"]\\\\'}, "\n{", 1]).encode()
     assert b"".join(outside_strings(text)) == b"[, , {: }, , 1]"
 
@@ -241,8 +241,8 @@ def test_strings_are_left_out_wherever_a_piece_ends(piece_bytes: int, monkeypatc
 def test_a_long_proposal_gets_its_reason_without_the_parser_that_builds_objects(
     payload: bytes, reason: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(json_channels, "_EXPLAINED_BYTES", 5)
-    monkeypatch.setattr(json_channels, "json", SimpleNamespace(detect_encoding=json.detect_encoding))
+    monkeypatch.setattr(json_text, "_EXPLAINED_BYTES", 5)
+    monkeypatch.setattr(json_text, "json", SimpleNamespace(detect_encoding=json.detect_encoding))
     with pytest.raises(MalformedError, match=reason):
         parse_proposal(payload)
 
