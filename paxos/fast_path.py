@@ -11,7 +11,7 @@ tests/properties/test_fast_path.py checks this.
 Roles that only observe the log receive the last slot later. Until then, `RoleGroup.missed` keeps it (role_group.py).
 """
 
-from redpaxos.paxos.ballot import ZERO
+from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
@@ -27,6 +27,7 @@ from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.values import SLOW_VALUE_BYTES
 
 # In Python 3.11, looking up an enum member costs a function call.
 _DONE = ResultKind.DONE
@@ -93,9 +94,16 @@ class LeaderFastPath:
         else:
             # A cycle would also expire the sessions whose leases have run out.
             has_lease_work = self._operations.leases.has_work(self._time.milliseconds)
-            fits_fast_path = not has_lease_work and self._commands.fits_fast_path(message)
+            fits_fast_path = not has_lease_work and self._commands.fits_fast_path(message) and self._is_quick(message)
         # The last condition has a side effect: it lets the observing roles skip slots from now on, if all of them can.
         return fits_fast_path and self._roles.begin_steady_state()
+
+    def _is_quick(self, request: Submit | SubmitAppend | JsonCommands) -> bool:
+        """Return whether the replica would execute the request's slot immediately, which count() relies on.
+
+        The size of the request does not show that, because a list of small values is larger in a slot than in JSON.
+        """
+        return len(encode_batch(self._proposer.phase.ballot, request.commands, END_SLOT, END_SLOT)) <= SLOW_VALUE_BYTES
 
     def propose(self, call: Request) -> Effects:
         """Propose a call for which fits() is true. The effects contain only messages and timers."""

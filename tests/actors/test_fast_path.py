@@ -22,7 +22,7 @@ from tests.actors.fast_path_stage import (
     LeaderStage,
     voting_acceptor,
 )
-from tests.actors.stage import CODEC
+from tests.actors.stage import CHANNELS, CODEC
 
 NEXT = Accept(OTHER, 4, b"v", 4)
 
@@ -204,6 +204,21 @@ def test_every_put_near_the_size_limit_of_the_fast_path_is_answered():
         are_taken.add(stage.put_next(bytes(size)))
         stage.vote("n1", "n2")
         assert Results in map(type, stage.said)
+        stage.forget_acts()
+    assert are_taken == {True, False}
+
+
+def test_every_published_list_near_the_size_limit_of_the_fast_path_is_announced():
+    """A list of small values is larger in a slot than in JSON."""
+    stage = LeaderStage()
+    are_taken = set()
+    for slot, count in enumerate(range(750, 1000, 10), start=4):
+        payload = b'{"id":"%d","values":[%b111]}' % (count, b"111," * (count - 1))
+        are_taken.add(stage.offer_payload(CHANNELS.json_channel("propose"), payload))
+        for member in ("n1", "n2"):
+            stage.offer(member, LEARNER_CHANNEL, Accepted(OWN, slot, slot))
+        channels = [what[0] for act, what in stage.journal if act == "publish"]
+        assert channels.count(CHANNELS.json_channel("chosen")) == count
         stage.forget_acts()
     assert are_taken == {True, False}
 
