@@ -51,8 +51,8 @@ class SessionLeases:
     def has_work(self, now: int) -> bool:
         """Return whether find_expired() has anything to do. Usually it does not."""
         checks = self._next_checks
-        # The first call records the start of the term.
-        if self._started_at < 0 or (checks and checks[0][0] <= now):
+        # Without sessions only the first call has work: it records the start of the term.
+        if checks[0][0] <= now if checks else self._started_at < 0:
             return True
         return bool(self._just_renewed) or self._known_count < self._sessions.opened_count
 

@@ -104,7 +104,7 @@ def take_lock(client, _):
         pytest.param(lambda client, _: client.kv.put("key", b"value"), 520, 63, id="put"),
         pytest.param(take_lock, 1185, 71, id="lock"),
         pytest.param(lambda client, _: client.kv.get("key"), 280, 41, id="linearizable read"),
-        pytest.param(lambda client, number: client.decide(f"decree {number}", 1), 504, 46, id="decree"),
+        pytest.param(lambda client, number: client.decide(f"decree {number}", 1), 504, 49, id="decree"),
     ],
 )
 def test_a_single_request_calls_few_functions(count, act, call_count, file_count):

@@ -13,6 +13,7 @@ from tests.properties.classes.comparing import Comparison, DifferenceError, Need
 _MOVED = {
     "redpaxos.classes.replicated": "redpaxos.paxos.machines.replicated",
     "redpaxos.classes.runner": "redpaxos.paxos.machines.runner",
+    "redpaxos.classes.wrapping": "redpaxos.paxos.machines.port",
     "redpaxos.paxos.storage.formats": "redpaxos.paxos.storage.releases",
 }
 # The repository comes last in the path, so it supplies the tests but not the product.
@@ -20,6 +21,8 @@ _PROGRAM = f"""
 import importlib, sys
 sys.path.append({str(Path(__file__).parents[3])!r})
 sys.modules.update({{new: importlib.import_module(old) for new, old in {_MOVED!r}.items()}})
+wrapping = sys.modules['redpaxos.classes.wrapping']
+wrapping.as_machine = wrapping.checked
 importlib.import_module({__name__!r}).main()
 """
 
