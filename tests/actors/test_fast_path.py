@@ -213,10 +213,12 @@ def test_every_published_list_near_the_size_limit_of_the_fast_path_is_announced(
     stage = LeaderStage()
     are_taken = set()
     for slot, count in enumerate(range(750, 1000, 10), start=4):
+        vote = Accepted(OWN, slot, slot)
+        stage.wiring.vote_inline = lambda *_, vote=vote: stage.next_frame("n1", LEARNER_CHANNEL, vote)
         payload = b'{"id":"%d","values":[%b111]}' % (count, b"111," * (count - 1))
         are_taken.add(stage.offer_payload(CHANNELS.json_channel("propose"), payload))
-        for member in ("n1", "n2"):
-            stage.offer(member, LEARNER_CHANNEL, Accepted(OWN, slot, slot))
+        for member in ("n2", "n1"):
+            stage.offer(member, LEARNER_CHANNEL, vote)
         channels = [what[0] for act, what in stage.journal if act == "publish"]
         assert channels.count(CHANNELS.json_channel("chosen")) == count
         stage.forget_acts()
