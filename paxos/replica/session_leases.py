@@ -50,11 +50,12 @@ class SessionLeases:
 
     def has_work(self, now: int) -> bool:
         """Return whether find_expired() has anything to do. Usually it does not."""
-        checks = self._next_checks
-        # Without sessions only the first call has work: it records the start of the term.
-        if checks[0][0] <= now if checks else self._started_at < 0:
+        if self._just_renewed or self._known_count < self._sessions.opened_count:
             return True
-        return bool(self._just_renewed) or self._known_count < self._sessions.opened_count
+        if self._next_checks:
+            return self._next_checks[0][0] <= now
+        # Without sessions only the first call has work: it records the start of the term.
+        return self._started_at < 0
 
     def find_expired(self, now: int, clock: int) -> list[ExpireSession]:
         """Return the sessions to expire. `now` is this node's clock, and `clock` is the log clock.
