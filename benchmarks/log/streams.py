@@ -2,6 +2,7 @@
 
 import os
 import re
+import select
 import shutil
 import socket
 import subprocess
@@ -21,6 +22,10 @@ _WAIT = command(b"WAITAOF", b"1", b"1", b"0")
 _WAIT_REPLIES = (b"*2\r\n:1\r\n:1\r\n", b"*2\r\n:1\r\n:2\r\n")
 # WAITAOF blocks its connection, so several connections alternate.
 _CONNECTION_COUNT = 2
+# A replica reports its sync when it is asked, or else once a second. It may be asked before it has synced, so a waiting
+# publisher asks again after this long. Otherwise a round would measure that second.
+_NUDGE_SECONDS = 0.02
+_NUDGE = command(b"SET", b"nudge", b"1") + command(b"WAIT", b"2", b"1")
 _TOTAL_LENGTH = """
     local total = 0
     for _, key in ipairs(redis.call('KEYS', 'log*')) do total = total + redis.call('XLEN', key) end
@@ -93,6 +98,7 @@ class StreamsLog:
         sent_count = 0
         with ExitStack() as stack:
             idle = [stack.enter_context(open_connection(self._primary.url)) for _ in range(_CONNECTION_COUNT)]
+            nudging = stack.enter_context(open_connection(self._primary.url))
             waiting: deque[socket.socket] = deque()
             while True:
                 while idle and may_send(sent_count):
@@ -101,7 +107,7 @@ class StreamsLog:
                     sent_count += share_count
                 if not waiting:
                     return sent_count * load.value_count
-                _await_sync(waiting[0])
+                _await_sync(waiting[0], nudging)
                 idle.append(waiting.popleft())
 
     def entry_count(self) -> int:
@@ -116,8 +122,10 @@ class StreamsLog:
             return receive(connection).endswith(b":2\r\n")
 
 
-def _await_sync(connection: socket.socket) -> None:
+def _await_sync(connection: socket.socket, nudging: socket.socket) -> None:
     """Read up to the reply to WAITAOF."""
     tail = b""
     while not tail.endswith(_WAIT_REPLIES):
+        while not select.select([connection], [], [], _NUDGE_SECONDS)[0]:
+            nudging.sendall(_NUDGE)
         tail = tail[-len(_WAIT_REPLIES[0]) :] + receive(connection)
