@@ -51,7 +51,8 @@ class Entry(Extensible, frozen=True, array_like=True):
     def __eq__(self, other: object) -> bool:
         if not isinstance(other, Entry | values.Entry):
             return NotImplemented
-        return astuple(self) == (astuple(other) if isinstance(other, Entry) else _fields_of(other))
+        other_fields = astuple(other) if isinstance(other, Entry) else _fields_of(other)
+        return astuple(self) == other_fields
 
     def __ne__(self, other: object) -> bool:
         return not self == other
