@@ -74,6 +74,9 @@ ROWID_RELEASE = 8
 ID_JUMP_RELEASE = 8
 """A restore makes the numbers of ids() jump, as it does for fencing tokens."""
 
+RECORD_RELEASE = 8
+"""Producers keep records in the key-value store, which hides them (machines/kv/hidden.py)."""
+
 # ---- needed only for rolling upgrades --------------------------------------------------------------------------------
 
 BACKUP_RELEASE = 2

@@ -7,6 +7,8 @@
 - Any number of threads may share the store, and requests that they make at the same time are sent together.
 - Keys are text of at most 1024 characters. Values are bytes; text is stored as UTF-8, and comes back as bytes.
 - Every command that changes anything gets the next revision: 1, 2, 3 and so on, over all keys.
+- Producers keep records under "ids/producer/#/". Only a range, watch or prefix deletion that begins with that prefix
+  includes them.
 - A write is executed only once, even if messages are lost or duplicated. It raises RejectedError if it is invalid,
   NotDoneError if it was not done, and OutcomeUnknownError if it may have been. The last two are raised within `timeout`
   seconds. A failed comparison is not an error.
@@ -62,7 +64,6 @@ from redpaxos.paxos.machines.kv.traits import Feature, traits_of
 from redpaxos.rpc.arguments import WrongTypeError, check_type
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, InterruptibleFuture, Reply, checked_seconds
 from redpaxos.rpc.handles import QueryClient, SessionHandle
-from redpaxos.rpc.hidden_keys import is_visible, visible_page
 from redpaxos.rpc.kv_messages import (
     checked_key,
     checked_value,
@@ -411,7 +412,6 @@ class KeyValueStore(AdvisesOnNames, Described):
           last key as `after` to continue.
         - With `descending` the last key comes first. For the next page, pass the last key as `end`.
         - The page's `revision` is the store's revision, so watch(prefix, revision + 1) yields what has changed since.
-        - The records of producers are left out, here and in watch(), unless `prefix` begins with "ids/producer/#/".
         """
         check_type("limit", limit, int)
         check_type("descending", descending, bool)
@@ -424,7 +424,7 @@ class KeyValueStore(AdvisesOnNames, Described):
             limit,
             descending,
         )
-        return visible_page(question, lambda each: expect(self._ask(each, consistency, node, timeout), Found))
+        return expect(self._ask(question, consistency, node, timeout), Found)
 
     @never_ends_silently
     def items(
@@ -502,13 +502,12 @@ class KeyValueStore(AdvisesOnNames, Described):
             if page.lost:
                 problem = f"changes of revision {position.first_revision} are no longer kept"
                 raise HistoryLostError(f"{problem}: read the keys, then watch from that revision")
-            changes = [change for change in page.changes if is_visible(change.key, prefix)]
-            yield from changes
+            yield from page.changes
             if is_time_over and not page.changes:
                 return
             # A page may end within a revision. `next_skip` is how many changes of that revision have come already.
             position = Changes(prefix, page.next_revision, page.next_skip)
-            if changes and timeout is not None:
+            if page.changes and timeout is not None:
                 deadline = time.monotonic() + timeout
 
     # ---- sending commands and queries --------------------------------------------------------------------------------

@@ -45,11 +45,12 @@ class Producer(Described):
     - A resent value whose entry is trimmed must have exactly the same JSON text. The entry of a resent value has
       `is_repeat`.
     - The cluster keeps the progress of an id in the key `ids/producer/#/ID`, of at most about 3 KB. The key lasts
-      for `duplicate_window_days` after the id's last use, or for 30 days while all nodes run 0.7. An open producer
-      keeps renewing it. Without the key, an id whose first value is trimmed starts again at that value.
+      for `duplicate_window_days` after the id's last use. An open producer keeps renewing it. There is no such key
+      until the upgrade to 0.8 is finalized. Without the key, an id whose first value is trimmed starts again at that
+      value.
     - That key is part of every backup, and is written even if the quota is used up. It is valid only with its own log,
-      so listings and watches show it only if you ask for its prefix. A producer without an `id` gets such a key only if
-      it stays open for an hour, or for a tenth of the window if that is shorter.
+      so listings, watches and prefix deletions include it only if you ask for its prefix. A producer without an `id`
+      gets such a key only if it stays open for an hour, or for a tenth of the window if that is shorter.
     - If an earlier producer was killed and the ids of its last batches may have expired, nothing is appended, and the
       producer raises OutcomeUnknownError. That can happen after `duplicate_window_days` was shortened.
     """

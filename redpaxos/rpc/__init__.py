@@ -7,7 +7,6 @@ The caller's side
     thread       runs the engine, and accepts work for it from any thread, signal handler or finalizer
     kept         tracks the claims that a client holds for its callers, until it is closed or its process exits
     futures      replies, and how a caller waits for one
-    hidden_keys  leaves the records of producers out of listings and watches
     handles      what the parts of a client use to send operations, queries and status requests
     arguments    validates proposed values, ids and names
     invalid      explains why a value has the wrong type

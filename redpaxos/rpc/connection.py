@@ -94,6 +94,7 @@ class Connection:
         self.channel = Channels(cluster).incoming(name)
         self.numbers = count(random.getrandbits(48))  # For requests and attempts; each is used once.
         self.release = 1  # The cluster's last reported release, capped at this client's.
+        self.highest_release = 1  # Unlike `release`, this does not fall when a lagging node responds.
         self.cluster_id = ""  # The only cluster that the client trusts: configured, or the first one seen.
         self.other_cluster: ForeignCluster | None = None  # Reset when the client's own cluster responds.
         self.seen_slot = 0  # All responses to this client, in any session, reflect only slots below this one.
@@ -251,6 +252,7 @@ class Connection:
             self.cluster_id = envelope.cluster_id
             self.other_cluster = None
             self.release = min(envelope.offer or 1, RELEASE)  # To a client, `offer` is the cluster's release.
+            self.highest_release = max(self.highest_release, self.release)
         elif not _is_report_of_new_node(envelope):
             first_seen_at = self.loop.now if self.other_cluster is None else self.other_cluster.first_seen_at
             self.other_cluster = ForeignCluster(first_seen_at, printable(envelope.cluster_id))

@@ -27,6 +27,7 @@ from msgspec import Struct
 from redpaxos.errors import ConflictError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.batch import NO_DIGEST, trimmed_value
+from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     LONGEST_TTL_SECONDS,
@@ -43,13 +44,12 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.messages.log import LogStart
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
-from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.releases import APPEND_RELEASE, RECORD_RELEASE
 from redpaxos.paxos.settings import CALL_SETTINGS, Settings
 from redpaxos.paxos.values import Append, Entry
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
-from redpaxos.rpc.hidden_keys import RECORD_PREFIX
 from redpaxos.rpc.kv_messages import decode_answer
 from redpaxos.rpc.loop import Timer, cancel_timer
 from redpaxos.rpc.sessions import PendingOperation
@@ -390,6 +390,9 @@ class ProducerRecord:
     def _save(self, *, is_final: bool = False) -> Reply[object] | None:
         """Start writing the record, and return the write's reply. Return None if there is nothing to write."""
         if not (self._is_loaded and self._is_writable and self.last.count):
+            return None
+        # An older store would show the record to programs that list all their keys.
+        if self._engine.connection.highest_release < RECORD_RELEASE:
             return None
         checkpoint_count = _CHECKPOINT_COUNT
         while len(body := self._command(checkpoint_count, is_final=is_final)) > self._value_bytes:

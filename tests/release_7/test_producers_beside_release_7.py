@@ -31,7 +31,7 @@ def test_old_and_new_producers_take_turns_across_an_upgrade(redis_server, tmp_pa
         send_old(1500)
         client.trim(1200, timeout=20)
         send_all(client, range(1600), id="p", timeout=60)
-        assert client.kv.get(KEY, timeout=20) is not None
+        assert client.kv.get(KEY, timeout=20) is None
         send_old(1700)
         for node in MEMBERS:
             restart(cluster, client, node)
@@ -39,3 +39,6 @@ def test_old_and_new_producers_take_turns_across_an_upgrade(redis_server, tmp_pa
         assert position(client, timeout=60) == 1700
         send_all(client, range(1800), id="p", timeout=60)
         assert [entry.value for entry in client.log(None, timeout=20)] == list(range(1199, 1800))
+        assert client.kv.get(KEY, timeout=20) is not None
+        old("assert not client.kv.ls(timeout=60).items")
+        old("assert not client.kv.delete_prefix('', timeout=60)")

@@ -13,6 +13,7 @@ from itertools import accumulate, repeat
 from operator import attrgetter
 
 from redpaxos.paxos.machines.kv.dropped import DroppedKeys
+from redpaxos.paxos.machines.kv.hidden import is_hidden
 from redpaxos.paxos.machines.kv.keys import Runs
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Change, Changed, Changes, Item, encode
 from redpaxos.paxos.machines.kv.snapshot import as_change
@@ -183,7 +184,7 @@ class History:
         prefix = question.prefix
         # This loop must be fast: many watches may read a long history for keys that are never written.
         for position, change in enumerate(self.changes[start:], start):
-            if change.key.startswith(prefix):
+            if change.key.startswith(prefix) and not is_hidden(change.key, prefix):
                 if len(found) >= limit or size >= PAGE_BYTES:
                     # The next page begins at this change, and skips the earlier changes of the same revision.
                     return Changed(tuple(found), change.revision, position - self._index_of(change.revision))

@@ -11,6 +11,7 @@ from zlib import crc32
 
 from redpaxos.paxos.errors import DamagedStateError
 from redpaxos.paxos.machines.checksums import verified_sizes
+from redpaxos.paxos.machines.kv.hidden import keys_in
 from redpaxos.paxos.machines.kv.keys import Runs, SortedKeys
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Found, Get, Item, Range, encode
 
@@ -62,7 +63,7 @@ class Items:
         # `by_key` includes garbage, so while there is any, only `keys` shows whether a key exists.
         return None if self._garbage and key not in self.keys else self.by_key.get(key)
 
-    def read(self, question: Get | Range, revision: int) -> Found:
+    def read(self, question: Get | Range, revision: int, *, hides_records: bool = False) -> Found:
         """Return the requested key or page of keys. `revision` is the store's current revision."""
         if isinstance(question, Get):
             item = self.find(question.key)
@@ -70,8 +71,7 @@ class Items:
         limit = max(0, min(question.limit, PAGE_COUNT))
         items: list[Item] = []
         size = 0
-        keys = self.keys.backwards if question.descending else self.keys.between
-        for key in keys(question.first, question.end, question.after):
+        for key in keys_in(self.keys, question, hides_records=hides_records):
             if len(items) == limit or size >= PAGE_BYTES:
                 return Found(tuple(items), revision, more=True)
             items.append(self.by_key[key])

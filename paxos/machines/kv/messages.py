@@ -14,9 +14,9 @@ from msgspec import Meta, Struct
 
 from redpaxos.paxos.ballot import Revision, Slot
 
-_KEY_LENGTH = 1024
+KEY_LENGTH = 1024
 _NUMBER_LENGTH = 16
-Key = Annotated[str, Meta(max_length=_KEY_LENGTH)]
+Key = Annotated[str, Meta(max_length=KEY_LENGTH)]
 KEY_VALUE = "kv"
 """The machine's name in operations and queries."""
 
@@ -29,7 +29,7 @@ LOCK_MARK = "/#"
 """A claim to a lock is a key that ends with this text and a revision."""
 CLAIM_MARK = "/claim/"
 """A claim is a key that consists of the claimed key, this text and a revision."""
-CLAIMABLE_LENGTH = _KEY_LENGTH - _NUMBER_LENGTH - len(CLAIM_MARK)
+CLAIMABLE_LENGTH = KEY_LENGTH - _NUMBER_LENGTH - len(CLAIM_MARK)
 """Longer keys cannot be claimed, because the claim would exceed the key length limit."""
 AMOUNT_LIMIT = 2**63
 """The amount of an Add lies between this number and its negative."""
@@ -86,7 +86,7 @@ class Append(Struct, frozen=True, array_like=True, tag=8, forbid_unknown_fields=
     'jobs/0000000000000001'
     """
 
-    prefix: Annotated[str, Meta(max_length=_KEY_LENGTH - _NUMBER_LENGTH)]
+    prefix: Annotated[str, Meta(max_length=KEY_LENGTH - _NUMBER_LENGTH)]
     value: bytes
     ephemeral: bool = False
 
@@ -244,7 +244,7 @@ class GetUsage(Struct, frozen=True, array_like=True, tag=18, forbid_unknown_fiel
     """Count one page of keys with this prefix, grouped by their next `depth` segments. `after` works as in Range."""
 
     prefix: Key
-    depth: Annotated[int, Meta(ge=0, le=_KEY_LENGTH)]
+    depth: Annotated[int, Meta(ge=0, le=KEY_LENGTH)]
     after: Key | None = None
 
 

@@ -18,6 +18,7 @@ from itertools import chain
 from typing import assert_never
 
 from redpaxos.paxos.machines.kv.conditions import all_hold
+from redpaxos.paxos.machines.kv.hidden import keys_in
 from redpaxos.paxos.machines.kv.items import Items, counted_bytes
 from redpaxos.paxos.machines.kv.messages import (
     CLAIM_MARK,
@@ -68,6 +69,8 @@ class Quota:
         self.limit_bytes = 0
         # Up to this item size every command fits, so the store can skip the quota check.
         self.safe_bytes = math.inf
+        # Whether a prefix deletion spares the records of producers.
+        self.hides_records = False
         self._class_bytes = 0
         # The free space needed to stop reporting the store as full. It is only used for reports, so replicas may
         # disagree.
@@ -167,7 +170,8 @@ class Quota:
     def _freed_sizes(self, keys: list[str], prefixes: list[str]) -> Iterator[int]:
         """Yield the size of each existing item that matches one of these keys or prefixes, without duplicates."""
         seen: set[str] = set()
-        for key in chain(keys, *(self.items.keys.between(prefix, None) for prefix in prefixes)):
+        ranges = [keys_in(self.items.keys, Range(prefix), hides_records=self.hides_records) for prefix in prefixes]
+        for key in chain(keys, *ranges):
             item = None if key in seen else self.items.find(key)
             seen.add(key)
             if item is not None:

@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.machines.kv.claims import FreeKeys, FreeWatch, SparingWatches
 from redpaxos.paxos.machines.kv.conditions import NO_WRITE, all_hold, problem_of
+from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX, is_hidden
 from redpaxos.paxos.machines.kv.history import CHANGE_BYTES, History, Watch, Watches, change_bytes
 from redpaxos.paxos.machines.kv.items import KEY_OVERHEAD_BYTES, Items, SessionKeys, checksum_of, item_bytes
 from redpaxos.paxos.machines.kv.keys import Runs
@@ -72,7 +73,7 @@ from redpaxos.paxos.machines.kv.snapshot import FrozenKeys, StoreState, from_par
 from redpaxos.paxos.machines.kv.traits import features_after, traits_of
 from redpaxos.paxos.machines.kv.usage import usage_page
 from redpaxos.paxos.machines.port import LARGE_BYTES, Waiter
-from redpaxos.paxos.releases import CHECKSUM_RELEASE, FIRST_RELEASE, ID_JUMP_RELEASE
+from redpaxos.paxos.releases import CHECKSUM_RELEASE, FIRST_RELEASE, ID_JUMP_RELEASE, RECORD_RELEASE
 
 _HISTORY_COUNT = 100_000
 _HISTORY_BYTES = 64 * 1024 * 1024
@@ -123,6 +124,8 @@ class KeyValue:
         self._shares_checksums = False
         # Whether a restore makes the ids jump.
         self._advances_ids = False
+        # Whether ranges and prefix deletions skip the records of producers.
+        self._hides_records = False
         self.lifetimes = Lifetimes()
         # Returns the log clock at the slot being executed. Set by the executor.
         self.log_clock: Callable[[], int] = lambda: 0
@@ -140,6 +143,8 @@ class KeyValue:
         """Enable the commands of this release."""
         self._missing_features = features_after(release)
         self._advances_ids = release >= ID_JUMP_RELEASE
+        self._hides_records = release >= RECORD_RELEASE
+        self.quota.hides_records = self._hides_records
         if release >= CHECKSUM_RELEASE and not self._shares_checksums:
             self._shares_checksums = True
             # Until now, each replica summed from its own last snapshot. Restart all sums from the current keys.
@@ -234,7 +239,7 @@ class KeyValue:
             return encode(Malformed(str(error)))
         match decoded:
             case Get() | Range():
-                return encode(self._items.read(decoded, self._revision))
+                return encode(self._items.read(decoded, self._revision, hides_records=self._hides_records))
             case GetTtl(key):
                 clock = present_clock()
                 return b"" if clock is None else encode(self._time_left(key, clock))
@@ -388,7 +393,7 @@ class KeyValue:
             case Delete():
                 return self._delete(operation)
             case Get() | Range():
-                return self._items.read(operation, self._revision)
+                return self._items.read(operation, self._revision, hides_records=self._hides_records)
             case Expiring():
                 # Only transactions reach this case. Their write is a put or an append, which cannot be refused.
                 self._write_expiring(operation)
@@ -607,8 +612,17 @@ class KeyValue:
 
     def _delete_prefix(self, prefix: str) -> Deleted:
         """Delete all keys with the prefix. Their TTLs are left behind, because there may be millions to look up."""
-        removed = self._items.keys.remove_prefix(prefix)
+        keys = self._items.keys
+        spares_records = self._hides_records and RECORD_PREFIX.startswith(prefix) and is_hidden(RECORD_PREFIX, prefix)
+        # The records leave both indexes for a moment, so that the other keys can be removed in bulk.
+        records = [self._items.by_key[key] for key in keys.remove_prefix(RECORD_PREFIX)] if spares_records else []
+        for record in records:
+            self._session_keys.remove(record)
+        removed = keys.remove_prefix(prefix)
         self._session_keys.remove_prefix(prefix, removed, self._items.by_key)
+        for record in records:
+            keys.add(record.key)
+            self._session_keys.add(record)
         self._discard(removed)
         revision = self._revision + 1 if removed.count else self._revision
         return Deleted(revision, removed.count)

@@ -1,0 +1,34 @@
+"""Hide the records of producers from ranges, watches and prefix deletions that do not ask for their prefix.
+
+A program that lists or deletes all its keys expects only the keys that it has written. Deleting a record by accident
+could also make a producer repeat its values.
+"""
+
+import sys
+from collections.abc import Iterator
+
+from redpaxos.paxos.machines.kv.keys import SortedKeys
+from redpaxos.paxos.machines.kv.messages import KEY_LENGTH, Range
+
+# Earlier releases reserve "ids/", so no program has keys of its own here. The key of an id generator ends at its first
+# "/#".
+RECORD_PREFIX = "ids/producer/#/"
+_LAST_RECORD = RECORD_PREFIX.ljust(KEY_LENGTH, chr(sys.maxunicode))
+
+
+def is_hidden(key: str, asked_prefix: str) -> bool:
+    """Return whether a request for this prefix must leave out the key."""
+    return key.startswith(RECORD_PREFIX) and not asked_prefix.startswith(RECORD_PREFIX)
+
+
+def keys_in(keys: SortedKeys, question: Range, *, hides_records: bool) -> Iterator[str]:
+    """Yield the keys of a range in its order, regardless of its limit. Hidden keys are skipped in one step."""
+    in_order = keys.backwards if question.descending else keys.between
+    for key in in_order(question.first, question.end, question.after):
+        if hides_records and is_hidden(key, question.first):
+            if question.descending:
+                yield from keys.backwards(question.first, RECORD_PREFIX, question.after)
+            else:
+                yield from keys.between(question.first, question.end, _LAST_RECORD)
+            return
+        yield key
