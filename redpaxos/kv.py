@@ -235,7 +235,8 @@ class KeyValueStore(AdvisesOnNames, Described):
     def delete_prefix(self, prefix: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Deleted:
         """Remove every key that begins with `prefix`, all at one revision.
 
-        The result's `count` is the number of keys removed.
+        The result's `count` is the number of keys removed. The records of producers stay, unless `prefix` begins with
+        "ids/producer/#/".
         """
         return expect(self.call(Delete(checked_key(prefix), prefix=True), timeout), Deleted)
 

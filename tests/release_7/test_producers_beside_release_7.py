@@ -2,6 +2,7 @@
 
 import pytest
 
+from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
 from tests.integration.cluster import MEMBERS, Cluster
@@ -33,12 +34,15 @@ def test_old_and_new_producers_take_turns_across_an_upgrade(redis_server, tmp_pa
         send_all(client, range(1600), id="p", timeout=60)
         assert client.kv.get(KEY, timeout=20) is None
         send_old(1700)
-        for node in MEMBERS:
-            restart(cluster, client, node)
-        await_release(cluster, client, RELEASE)
+        with cluster.client() as idle, idle.producer(id="idle", timeout=60) as producer:
+            producer.send(-1).result()
+            for node in MEMBERS:
+                restart(cluster, client, node)
+            await_release(cluster, client, RELEASE)
+        assert client.kv.get(RECORD_PREFIX + "idle", timeout=20) is not None
         assert position(client, timeout=60) == 1700
         send_all(client, range(1800), id="p", timeout=60)
-        assert [entry.value for entry in client.log(None, timeout=20)] == list(range(1199, 1800))
+        assert [entry.value for entry in client.log(None, timeout=20)] == [*range(1199, 1700), -1, *range(1700, 1800)]
         assert client.kv.get(KEY, timeout=20) is not None
         old("assert not client.kv.ls(timeout=60).items")
         old("assert not client.kv.delete_prefix('', timeout=60)")

@@ -21,6 +21,11 @@ def is_hidden(key: str, asked_prefix: str) -> bool:
     return key.startswith(RECORD_PREFIX) and not asked_prefix.startswith(RECORD_PREFIX)
 
 
+def is_covered(key: str, prefix: str, *, hides_records: bool) -> bool:
+    """Return whether deleting this prefix deletes the key."""
+    return key.startswith(prefix) and not (hides_records and is_hidden(key, prefix))
+
+
 def keys_in(keys: SortedKeys, question: Range, *, hides_records: bool) -> Iterator[str]:
     """Yield the keys of a range in its order, regardless of its limit. Hidden keys are skipped in one step."""
     in_order = keys.backwards if question.descending else keys.between

@@ -18,7 +18,7 @@ from itertools import chain
 from typing import assert_never
 
 from redpaxos.paxos.machines.kv.conditions import all_hold
-from redpaxos.paxos.machines.kv.hidden import keys_in
+from redpaxos.paxos.machines.kv.hidden import is_covered, keys_in
 from redpaxos.paxos.machines.kv.items import Items, counted_bytes
 from redpaxos.paxos.machines.kv.messages import (
     CLAIM_MARK,
@@ -129,7 +129,7 @@ class Quota:
 
     def admits(self, command: KeyValueCommand, revision: int) -> bool:
         """Return whether a command fits within the quota. `revision` is the revision that the command would get."""
-        written, prefixes = _changes(self._steps_of(command), revision)
+        written, prefixes = _changes(self._steps_of(command), revision, hides_records=self.hides_records)
         growth_bytes = sum(counted_bytes(key, value) for key, value in written.items() if value is not None)
         # A prefix may have millions of keys, so scan them only until their size offsets the writes.
         for freed_bytes in self._freed_sizes(list(written), prefixes):
@@ -187,7 +187,9 @@ def _is_claim(command: KeyValueCommand) -> bool:
             return False
 
 
-def _changes(steps: Sequence[_Step], revision: int) -> tuple[dict[str, bytes | None], list[str]]:
+def _changes(
+    steps: Sequence[_Step], revision: int, *, hides_records: bool
+) -> tuple[dict[str, bytes | None], list[str]]:
     """Return the final value of each key after these steps (None if deleted), and the deleted prefixes."""
     written: dict[str, bytes | None] = {}
     prefixes: list[str] = []
@@ -201,7 +203,11 @@ def _changes(steps: Sequence[_Step], revision: int) -> tuple[dict[str, bytes | N
                 written[key] = None
             case Delete(prefix):
                 prefixes.append(prefix)
-                written = {key: value for key, value in written.items() if not key.startswith(prefix)}
+                written = {
+                    key: value
+                    for key, value in written.items()
+                    if not is_covered(key, prefix, hides_records=hides_records)
+                }
             case _:
                 assert_never(step)
     return written, prefixes

@@ -611,7 +611,7 @@ class KeyValue:
         return Deleted(self._revision + 1, 1, item if command.previous else None)
 
     def _delete_prefix(self, prefix: str) -> Deleted:
-        """Delete all keys with the prefix. Their TTLs are left behind, because there may be millions to look up."""
+        """Delete the prefix's keys, except hidden ones. Their TTLs are left behind, because there may be millions."""
         keys = self._items.keys
         spares_records = self._hides_records and RECORD_PREFIX.startswith(prefix) and is_hidden(RECORD_PREFIX, prefix)
         # The records leave both indexes for a moment, so that the other keys can be removed in bulk.

@@ -93,3 +93,18 @@ def test_commands_before_the_upgrade_include_such_keys_because_an_older_replica_
     store = store_with(RECORDS, release=7)
     found, deleted = execute(store, Transaction((), (Range(""), Delete("", prefix=True)), ())).results
     assert len(found.items) == deleted.count == len(RECORDS)
+
+
+def test_a_record_that_a_transaction_writes_before_a_deletion_needs_room():
+    store = store_with([])
+    execute(store, SetQuota(1000))
+    writes = (Put(RECORDS[1], bytes(1000)), Delete("", prefix=True))
+    assert isinstance(execute(store, Transaction((), writes, ())), Malformed)
+
+
+def test_dropping_changes_to_records_fails_only_the_watches_of_records():
+    store = KeyValue(history_count=4)
+    store.turn_to(RELEASE)
+    store.execute_some([encode(Put(key, b"")) for key in ["a", *RECORDS * 10]])
+    assert [ask(store, Changes(prefix, 2)).lost for prefix in ("", "ids/", RECORD_PREFIX)] == [False, False, True]
+    assert ask(store, Changes("", 1)).lost
