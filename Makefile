@@ -8,6 +8,7 @@ COMPOSE := docker compose -f docker/compose.yaml
 COVERING := tests/unit $(addprefix tests/properties/test_,kv_claims.py kv_together.py decree_fast_path.py fast_path.py)
 # pytest would load our plugin, and with it paxos/errors.py, before coverage starts.
 COVERAGE := -p no:redpaxos.simulation.pytest_plugin --cov --cov-report=term-missing:skip-covered
+FAST := -m 'not slow and not prove'
 # The other tests spend half their time waiting for servers and nodes, so use more workers than cores.
 WORKERS ?= 5
 # By default xdist schedules the files with the fewest tests last, but those are the slowest.
@@ -30,8 +31,8 @@ test: $(VENV)/.ready-dev ## Run the fast tests (under 5 minutes); TESTS=tests/un
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
-	@$(BIN)/python -m pytest --quiet $(COVERAGE) $(COVERING) >$(VENV)/covering.txt 2>&1 & \
-		$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'not slow and not prove' $(COVERING:%=--ignore=%); \
+	@$(BIN)/python -m pytest --quiet $(FAST) $(COVERAGE) $(COVERING) >$(VENV)/covering.txt 2>&1 & \
+		$(BIN)/python -m pytest --quiet $(FAST) $(BY_FILE) $(COVERING:%=--ignore=%); \
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
 

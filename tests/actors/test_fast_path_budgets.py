@@ -133,5 +133,6 @@ def test_a_voting_follower_stays_within_its_budget(puts):
     assert_within(voters, instruction_count=1650, call_count=43)
 
 
+@pytest.mark.slow
 def test_the_cluster_syncs_about_twice_for_a_put(puts):
     assert 2.0 <= sum(cost.sync_count for put in puts for cost in put.values()) / PUT_COUNT <= 2.1

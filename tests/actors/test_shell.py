@@ -281,6 +281,7 @@ def test_many_warnings_of_one_kind_do_not_hide_other_kinds() -> None:
     assert (len(lines), lines[-1]) == (1001, "n1 acceptor refused: it has another store")
 
 
+@pytest.mark.slow
 def test_a_channel_with_a_very_long_name_fills_neither_the_log_nor_the_mailbox() -> None:
     lines: list[str] = []
     rejections = Rejections("n1 acceptor", lambda event, line: lines.append(line))
@@ -446,6 +447,7 @@ def test_large_decrees_are_not_all_kept_in_memory(received: list[tuple[str, Prep
     assert 48 <= stage.actor.report()["groups"] < 70
 
 
+@pytest.mark.slow
 def test_a_group_that_waits_for_something_is_not_evicted() -> None:
     stage = Stage(ProposerCycle)
     submit = Submit((Command("id", b"1"),), 1, stage.storage.identity.incarnation)

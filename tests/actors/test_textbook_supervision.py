@@ -124,6 +124,7 @@ def test_a_proposer_that_reuses_a_name_is_told_the_remedy(network, caplog, first
         assert network.leader() == "p1"
 
 
+@pytest.mark.slow
 def test_an_acceptor_that_has_lost_its_votes_is_told_the_remedy(network):
     acceptors = [Acceptor.start(network, number, [1, 2, 3]) for number in (1, 2, 3)]
     proposer = Proposer.start(network, 1, acceptors)

@@ -138,6 +138,7 @@ def test_a_survivor_saves_learned_or_voted_values_and_names_omitted_machines(red
     assert decrees == [(RED.id, True), (BLUE.id, False), (BLUE.id, False)]
 
 
+@pytest.mark.slow
 def test_verification_detects_a_decree_that_a_client_decided_meanwhile(start):
     """Starts a node as a process, and waits until its cluster has finalized its version."""
     _, client, run = start("meddled")

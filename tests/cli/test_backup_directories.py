@@ -183,6 +183,7 @@ def test_unusable_directories_are_rejected(directory, tmp_path):
         backup_of(good)
 
 
+@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
 def test_a_killed_and_banned_node_yields_the_same_backup_as_when_running_and_is_not_modified(redis_server, tmp_path):

@@ -137,6 +137,7 @@ def test_without_a_server_the_error_names_two_ways_to_get_one(
     assert redpaxos("demo").exit_code == 1
 
 
+@pytest.mark.slow
 @pytest.mark.needs("Linux")
 def test_the_embedded_server_starts_where_tmpdir_is_long_and_dies_with_its_parent(tmp_path: Path) -> None:
     directory = tmp_path / ("long" * 30)

@@ -183,6 +183,7 @@ def test_a_watch_prints_every_change_since_a_revision(cluster: Redpaxos, redis_s
     ]
 
 
+@pytest.mark.slow
 def test_a_watch_from_a_revision_that_does_not_exist_yet_warns(cluster: Redpaxos, redis_server: RedisServer) -> None:
     command = [sys.executable, "-m", "redpaxos", "kv", "watch", "--from-revision", "1000000", "--cluster", CLUSTER]
     with subprocess.Popen([*command, "--redis", redis_server.unix_url], stderr=subprocess.PIPE, text=True) as watcher:
@@ -213,6 +214,7 @@ def test_a_value_of_exactly_one_mib_is_accepted(cluster):
     )
 
 
+@pytest.mark.slow
 def test_a_transaction_reports_the_reads_that_it_skipped(cluster):
     for number in range(3):
         cluster("kv", "put", f"wide/{number}", "-", input="x" * 800_000)

@@ -39,6 +39,7 @@ def test_a_command_runs_with_its_token_and_its_exit_code_is_passed_on(cluster: R
     assert cluster("lock", "run", "job", "--", "sh", "-c", "kill -9 $$").exit_code == 137
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -107,6 +108,7 @@ def test_a_command_is_stopped_when_its_lock_is_lost(cluster: Redpaxos, redis_ser
         assert process.wait(20) == 5
 
 
+@pytest.mark.slow
 def test_a_command_that_ended_while_the_lock_was_held_succeeds_even_if_the_release_fails(
     cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
@@ -119,6 +121,7 @@ def test_a_command_that_ended_while_the_lock_was_held_succeeds_even_if_the_relea
             assert process.wait(20) == 0
 
 
+@pytest.mark.slow
 def test_a_command_that_outlived_its_lock_does_not_count_as_done(
     cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:

@@ -36,6 +36,7 @@ def test_a_signal_that_comes_while_a_node_starts_stops_it_cleanly(start_node: St
     assert "ERROR" not in node.log.read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.needs("Linux")
 def test_a_signal_that_another_thread_gets_stops_a_node_too(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer
@@ -74,6 +75,7 @@ def test_a_node_reports_as_json_that_it_is_up(start_node: StartNode) -> None:
     assert json.loads(node.out.read_text()) == {"node": "n1", "cluster": CLUSTER, "event": "up"}
 
 
+@pytest.mark.slow
 def test_one_node_of_three_is_not_a_quorum_and_the_proposal_is_not_done(
     start_node: StartNode, redpaxos: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
@@ -259,6 +261,7 @@ class Tally:
 '''
 
 
+@pytest.mark.slow
 def test_a_users_state_machine_survives_a_replaced_member(
     start_node: StartNode, redis_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -298,6 +301,7 @@ def test_a_node_whose_state_differs_reports_it_in_one_line(
     assert "Traceback" not in other.log.read_text()
 
 
+@pytest.mark.slow
 def test_each_machines_option_counts_and_a_class_that_no_longer_imports_leaves_the_others_running(
     start_node: StartNode, redis_server: RedisServer, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

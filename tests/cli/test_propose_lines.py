@@ -114,6 +114,7 @@ def test_a_file_is_checked_first_and_a_stream_stops_at_its_bad_line(
     assert values_in(nodes) == [1, 2, 3]
 
 
+@pytest.mark.slow
 @pytest.mark.server
 def test_a_line_that_the_nodes_reject_is_named(propose: Redpaxos, nodes: LocalCluster, file: Path) -> None:
     file.write_text(f'1\n"{"x" * 1_100_000}"\n3\n')

@@ -35,6 +35,7 @@ def test_it_has_versions_settings_servers_and_nodes_but_no_key_or_value(cluster,
     assert "leading" in {actors["proposer"]["phase"] for actors in report["status"]["nodes"].values()}
 
 
+@pytest.mark.slow
 def test_without_nodes_it_reports_the_server_and_no_password_or_secret(redpaxos, tmp_path):
     (tmp_path / "secret").write_text("hush")
     with RedisServer() as server:

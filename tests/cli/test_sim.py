@@ -26,6 +26,7 @@ def test_a_run_of_many_seeds_prints_the_faults_and_violations(redpaxos: Redpaxos
     assert "0 violations" in result.output
 
 
+@pytest.mark.slow
 def test_the_results_of_a_run_can_be_printed_as_json(redpaxos: Redpaxos) -> None:
     result = redpaxos("sim", "run", "--seed", "3", "--runs", "2", "--jobs", "1", "-o", "json")
     assert result.exit_code == 0, result.output
@@ -48,6 +49,7 @@ def test_a_seed_that_does_not_fail_cannot_be_shrunk(redpaxos: Redpaxos) -> None:
     assert "no violation" in result.output
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("credulous_learners")
 def test_a_violation_is_printed_with_its_seed_and_is_exit_code_3(redpaxos: Redpaxos) -> None:
     # Since Python 3.14 a worker is not a fork of this process, so it would not have the mutant.
@@ -82,6 +84,7 @@ def test_a_plan_and_a_seed_exclude_each_other(redpaxos: Redpaxos, tmp_path: Path
     assert "omit --seed" in result.stderr
 
 
+@pytest.mark.slow
 def test_files_that_cannot_be_used_are_named_in_one_line(redpaxos: Redpaxos, tmp_path: Path) -> None:
     (tmp_path / "none.json").write_text("{}")
     for option, path in (("--page", tmp_path / "none" / "page.html"), ("--plan", tmp_path / "none.json")):
@@ -91,6 +94,7 @@ def test_files_that_cannot_be_used_are_named_in_one_line(redpaxos: Redpaxos, tmp
         assert len(result.stderr.splitlines()) == 1
 
 
+@pytest.mark.slow
 def test_a_run_continues_from_its_file(redpaxos: Redpaxos, tmp_path: Path) -> None:
     kept = str(tmp_path / "runs.json")
     assert (
@@ -105,5 +109,6 @@ def test_a_run_continues_from_its_file(redpaxos: Redpaxos, tmp_path: Path) -> No
     assert redpaxos("sim", "run", "--resume", str(tmp_path / "other.json")).exit_code == 2
 
 
+@pytest.mark.slow
 def test_there_is_no_progress_bar_without_a_terminal(redpaxos: Redpaxos) -> None:
     assert redpaxos("sim", "run", "--runs", "1", "--jobs", "1").stderr == ""

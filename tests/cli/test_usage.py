@@ -251,6 +251,7 @@ def test_the_name_of_a_node_in_the_file_is_not_used_for_a_decree(redpaxos: Redpa
     assert "Missing argument 'NAME'" in said(redpaxos("decide", "--config", str(file)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("arguments", "code"), [(("decide",), 2), (("status", "--cluster", "c", "--redis", NO_SERVER), 4)]
 )

@@ -179,6 +179,7 @@ def test_a_client_that_half_closes_gets_its_replies(gateway, monkeypatch):
     assert list(iter(client.read, b"")) == [ONE, OK, ONE]
 
 
+@pytest.mark.slow
 def test_after_a_slow_command_a_closed_connection_only_releases(gateway, python, monkeypatch):
     monkeypatch.setattr(limits, "CLOSED_SECONDS", 0)
     client = gateway.raw()

@@ -97,6 +97,7 @@ def test_a_connection_beyond_the_limit_is_refused_immediately(start_gateway, mon
     assert gateway.raw()("PING") == b"+PONG\r\n"
 
 
+@pytest.mark.slow
 def test_a_gateway_that_stops_answers_what_has_begun_and_its_waiters_leave(start_gateway, python):
     gateway = start_gateway()
     idle, waiter, busy = gateway.raw(), gateway.raw(), gateway.raw()

@@ -113,6 +113,7 @@ def test_what_a_script_wrote_before_its_error_stays_as_in_redis(gateway):
     assert client("GET", "a") == b"$1\r\n1\r\n"
 
 
+@pytest.mark.slow
 def test_an_endless_script_is_stopped_and_the_commands_beside_it_are_done_once(gateway, python):
     """The script runs for half a second, perhaps twice."""
     endless, *counters = (gateway.raw() for _ in range(4))

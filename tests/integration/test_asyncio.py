@@ -175,6 +175,7 @@ def test_the_release_of_a_lock_never_waits_for_capacity(
     run(redpaxos_cluster, body)
 
 
+@pytest.mark.slow
 def test_a_timeout_ends_a_block_though_its_lock_cannot_be_released(redpaxos_cluster: Client) -> None:
     async def work(client: redpaxos.asyncio.Client) -> None:
         async with asyncio.timeout(0.5), client.lock("job"):

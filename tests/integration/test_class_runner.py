@@ -163,6 +163,7 @@ def test_a_node_that_cannot_load_the_state_leaves_calls_and_reads_to_the_others(
         assert machine.proxy(Lottery, consistency="session").all() == drawn
 
 
+@pytest.mark.slow
 def test_a_read_that_times_out_behind_a_method_names_the_method(cluster):
     client = cluster.connect(timeout=DEADLINE_SECONDS)
     with ThreadPoolExecutor() as pool:
@@ -205,6 +206,7 @@ def test_a_change_that_is_not_stored_is_reported_to_the_caller_and_in_the_status
         eventually(is_named)
 
 
+@pytest.mark.slow
 def test_a_stored_value_that_overrides_a_constant_is_logged_once(caplog):
     def make():
         # Each node draws its own salt, as separate processes do.

@@ -90,6 +90,7 @@ def test_a_client_trusts_only_its_own_cluster_and_works_again_when_that_is_back(
             assert old.propose("second", timeout=30).revision == 2
 
 
+@pytest.mark.slow
 def test_bootstrapping_nodes_wait_beside_an_existing_cluster_and_for_the_one_whose_id_they_were_given(
     redis_server, tmp_path, cluster
 ):

@@ -189,6 +189,7 @@ def test_a_second_node_on_a_directory_stands_by_and_takes_over_with_the_port(opt
             assert answer.read() == b"ok\n"
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore::pytest.PytestUnhandledThreadExceptionWarning")
 def test_a_node_that_fails_is_logged_and_frees_its_directory(options, monkeypatch, caplog):
     def fail(*_, **__):
@@ -207,6 +208,7 @@ def test_a_node_that_fails_is_logged_and_frees_its_directory(options, monkeypatc
         assert client.kv.get("key").value == b"value"
 
 
+@pytest.mark.slow
 def test_an_argument_overrides_a_variable_and_a_variable_overrides_the_file(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
     (tmp_path / "key").write_text("secret\n")
@@ -284,6 +286,7 @@ def test_a_client_of_a_node_has_the_timeout_that_it_is_given(options):
         asyncio.run(read())
 
 
+@pytest.mark.slow
 def test_a_waiting_node_treats_a_short_silence_of_the_members_as_a_restart(start, monkeypatch, caplog):
     start("n1", members=("n1",))
     status, lost = Client.status, [[]]
@@ -293,6 +296,7 @@ def test_a_waiting_node_treats_a_short_silence_of_the_members_as_a_restart(start
     assert "no node responds" not in caplog.text
 
 
+@pytest.mark.slow
 def test_a_node_changes_no_setting_of_its_process_and_leaves_nothing_behind(options):
     def settings():
         os.umask(mask := os.umask(0o022))
@@ -317,6 +321,7 @@ def test_a_node_changes_no_setting_of_its_process_and_leaves_nothing_behind(opti
     eventually(lambda: set(threading.enumerate()) <= threads)
 
 
+@pytest.mark.slow
 def test_tasks_run_a_node_and_a_cancelled_start_leaves_none(options):
     async def main():
         cancelled = asyncio.ensure_future(redpaxos.asyncio.serve("n1", **options))

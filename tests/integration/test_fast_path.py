@@ -224,6 +224,7 @@ def test_over_a_users_transport_puts_go_to_a_quorum_without_the_fast_paths(nodes
     assert not nodes.fast_path_counts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["release 4", "settings", "file"])
 def test_no_frame_uses_a_thrifty_channel_before_finalization_or_with_the_setting_off(
     nodes, redis_server, tmp_path, way
@@ -240,6 +241,7 @@ def test_no_frame_uses_a_thrifty_channel_before_finalization_or_with_the_setting
     assert_fast_path(nodes, client, proposals, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.processes
 @pytest.mark.parametrize("how", [signal.SIGKILL, signal.SIGSTOP], ids=["killed", "frozen"])
 def test_a_silent_thrifty_quorum_member_causes_no_election_and_no_put_waits_for_the_retry_timer(cluster, how):

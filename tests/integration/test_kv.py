@@ -19,6 +19,7 @@ from tests.integration.load import working
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 
+@pytest.mark.slow
 def test_every_acknowledged_put_is_executed_once_while_leaders_are_killed(cluster: Cluster) -> None:
     """Each put raises its key's version by one, so a put that was executed twice shows."""
     futures: list[tuple[str, Future[KeyValueResult]]] = []
@@ -70,6 +71,7 @@ def test_a_watch_sees_every_change_once_and_in_order_while_nodes_are_killed(clus
         assert seen.result(DEADLINE_SECONDS) == written
 
 
+@pytest.mark.slow
 def test_a_watch_continues_within_a_revision_with_more_than_one_page(group: Group) -> None:
     for first in range(0, 1200, 100):
         group.kv.txn([], [Put(f"many/{number}", b"") for number in range(first, first + 100)])

@@ -18,6 +18,7 @@ def _patient(cluster: Cluster) -> None:
     cluster.configure(election_timeout_seconds=3.0, request_timeout_seconds=0.5)
 
 
+@pytest.mark.slow
 def test_leadership_can_be_transferred_under_load(cluster: Cluster) -> None:
     with cluster.client() as client:
         leader = cluster.start_and_settle(client)
@@ -31,6 +32,7 @@ def test_leadership_can_be_transferred_under_load(cluster: Cluster) -> None:
     assert "takes over from the leader" in cluster.log(leader).read_text()
 
 
+@pytest.mark.slow
 def test_a_leader_transfers_leadership_before_it_stops(cluster: Cluster) -> None:
     """Real nodes start, and are stopped under load."""
     with cluster.client() as client:
@@ -46,6 +48,7 @@ def test_a_leader_transfers_leadership_before_it_stops(cluster: Cluster) -> None
     assert "takes over from the leader" in cluster.log(transferee).read_text()
 
 
+@pytest.mark.slow
 @pytest.mark.needs("Linux")
 def test_a_leader_whose_disk_fails_is_replaced_and_nothing_is_lost(cluster: Cluster) -> None:
     """Real nodes start, work under load, and elect another leader."""

@@ -49,6 +49,7 @@ def clients(group: Group) -> Iterator[Clients]:
         yield group.client, other
 
 
+@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
 def test_a_lock_has_one_holder_at_a_time_while_leaders_are_killed(cluster: Cluster) -> None:

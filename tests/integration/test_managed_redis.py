@@ -32,6 +32,7 @@ def test_a_cluster_without_patterns_survives_its_leader_and_says_once_what_it_la
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("rights", ["+@all", "+client|reply +publish +subscribe +psubscribe"])
 def test_a_node_holds_the_four_connections_that_doctor_counts(server, tmp_path, rights):
     def count():

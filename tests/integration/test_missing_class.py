@@ -71,6 +71,7 @@ def test_a_new_node_fails_immediately_and_creates_no_directory(serve, tmp_path, 
     assert not (tmp_path / "n1").exists()
 
 
+@pytest.mark.slow
 def test_a_node_fails_immediately_without_a_machine_on_bytes_or_one_that_it_has_never_run(serve):
     with serve({"bytes": KeyValue}) as node, node.connect() as client:
         client.machine("bytes").call(b"command")

@@ -80,6 +80,7 @@ def test_commands_are_executed_in_one_order_and_read_at_every_node(client: Clien
     assert client.kv.put("k", "v").revision == 1
 
 
+@pytest.mark.slow
 def test_a_session_read_reflects_the_clients_writes_at_every_node(client: Client) -> None:
     numbers = client.machine("sum")
     for total in range(1, 20):
@@ -137,6 +138,7 @@ def call_once_and_wait(numbers: MachineClient, node: Node) -> None:
     node.wait(DEADLINE_SECONDS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("use", [use_until_it_ends, call_once_and_wait])
 @pytest.mark.parametrize("erring", ["n1", "n2"])
 def test_the_node_whose_machine_differs_stops_even_if_it_leads(erring: str, use: Callable[..., None]) -> None:

@@ -25,6 +25,7 @@ def test_every_acknowledged_write_survives_kill_9_of_any_node_and_of_all(cluster
         load.require_nothing_lost(cluster)
 
 
+@pytest.mark.slow
 def test_without_a_majority_calls_fail_and_the_cluster_recovers_by_itself(cluster: Cluster) -> None:
     """Two calls time out."""
     cluster.configure(request_timeout_seconds=0.5)
@@ -45,6 +46,7 @@ def test_without_a_majority_calls_fail_and_the_cluster_recovers_by_itself(cluste
     assert values[-1] == "third"
 
 
+@pytest.mark.slow
 def test_a_frozen_leader_is_replaced_and_does_no_harm_when_it_thaws(cluster: Cluster) -> None:
     with cluster.client() as client:
         leader = cluster.start_and_settle(client)

@@ -78,6 +78,7 @@ def test_a_reader_at_a_follower_does_not_wait_for_the_next_heartbeat(hub: Memory
             assert read(client, "session", node) == node.encode()
 
 
+@pytest.mark.slow
 def test_a_session_read_reflects_results_of_all_sessions_even_after_a_stale_read(hub: MemoryHub) -> None:
     with Client(MemoryTransport(hub), "test") as writer:
         for number in range(3):

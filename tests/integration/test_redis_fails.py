@@ -86,6 +86,7 @@ def garbage(version: int = WIRE_VERSION, cluster: bytes = b"test") -> list[bytes
     ]
 
 
+@pytest.mark.slow
 def test_invalid_frames_are_counted_and_ignored(running: tuple[Cluster, Client]) -> None:
     cluster, client = running
     for audience in ("everyone", "acceptors", "proposers", "learners", "n1", "n1/desk"):

@@ -185,6 +185,7 @@ def test_a_proxy_sends_no_command_to_a_cluster_that_is_not_finalized(start, monk
     assert notes.add("late") == ["late"]
 
 
+@pytest.mark.slow
 def test_the_simulator_takes_a_class():
     summary = Simulate()(
         Notes,
@@ -209,6 +210,7 @@ def test_a_backup_that_would_lack_a_machine_writes_nothing_unless_that_is_allowe
     assert (header.machines, header.machines_left_out) == (("notes",), ("averages",))
 
 
+@pytest.mark.slow
 def test_backups_carry_machines_of_both_kinds(start, tmp_path):
     """Starts four clusters."""
     machines = {"notes": Notes, "total": Sum}

@@ -68,6 +68,7 @@ def test_a_proposal_on_either_server_is_executed_once_and_announced_on_both(clus
     assert shown.stdout.count('"same"') == 2
 
 
+@pytest.mark.slow
 def test_nodes_that_share_no_server_agree_through_one_that_has_both(cluster, client, server, second):
     """The first start needs a common server, so two nodes start twice."""
     cluster.start_and_settle(client)

@@ -37,6 +37,7 @@ def require_everything(client: Client, changes: list[Change], node: str) -> None
     assert {item.key: item.value for item in client.kv.items(consistency="stale", node=node)} == values
 
 
+@pytest.mark.slow
 def test_a_stopped_node_continues_from_its_snapshot_unless_that_is_damaged(cluster: Cluster) -> None:
     """A real node is started several times."""
     with cluster.client() as client:
@@ -57,6 +58,7 @@ def test_a_stopped_node_continues_from_its_snapshot_unless_that_is_damaged(clust
         assert client.kv.put("key-0", "after", previous=True).previous is not None
 
 
+@pytest.mark.slow
 def test_nodes_that_were_all_killed_continue_from_the_log(cluster: Cluster) -> None:
     with cluster.client() as client:
         changes = fill(cluster, client)
@@ -67,6 +69,7 @@ def test_nodes_that_were_all_killed_continue_from_the_log(cluster: Cluster) -> N
         assert client.kv.cas(changes[-1].key, b"after", revision=changes[-1].revision).succeeded
 
 
+@pytest.mark.slow
 def test_a_watch_continues_after_a_restart_of_every_node(cluster: Cluster) -> None:
     with cluster.client() as client, cluster.client() as watcher:
         changes = fill(cluster, client)

@@ -35,6 +35,7 @@ def revert_n2(cluster, client, pattern):
     cluster.start("n3")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pattern", ["*", pytest.param("log.*", marks=pytest.mark.prove)])
 def test_a_stale_store_stops_and_comes_back_with_rejoins(cluster, pattern):
     """Starts nodes seven times, and replaces a member."""
@@ -107,6 +108,7 @@ def test_a_start_finishes_setting_aside_a_store_after_a_crash_and_does_not_boots
         assert not (directory / "log.sqlite3").exists()
 
 
+@pytest.mark.slow
 def test_a_log_store_that_has_forgotten_a_ballot_is_set_aside_even_before_finalization(cluster):
     """Starts a node four times."""
     with Cluster(cluster.server, cluster.directory, ("n1",), cluster.name) as alone, alone.client() as client:

@@ -16,6 +16,7 @@ from tests.integration.cluster import eventually
 from tests.integration.group import Group
 
 
+@pytest.mark.slow
 def test_many_callers_may_wait_for_one_lock(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
     # Enough for the unacknowledged results of 60 claims, but not for 60 copies of the queue.
     monkeypatch.setattr("redpaxos.paxos.replica.sessions.KEPT_RESULT_BYTES", 200_000)
@@ -81,6 +82,7 @@ def test_a_waiting_caller_replaces_a_lost_claim(group: Group, monkeypatch: pytes
         assert not thread.is_alive()
 
 
+@pytest.mark.slow
 def test_a_waiting_caller_survives_a_temporary_loss_of_the_cluster(
     group: Group, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -44,6 +44,7 @@ if hasattr(asyncio, "eager_task_factory"):
 MARKS = {ways.interrupted: pytest.mark.slow}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("way", "row"),
     [

@@ -89,6 +89,7 @@ def test_a_rollout_with_another_secret_stops_at_its_first_node_and_the_others_ca
     await_ready(cluster, *MEMBERS)
 
 
+@pytest.mark.slow
 def test_a_node_that_may_not_publish_is_not_ready(cluster, redis_server):
     rules = ("on", "nopass", "resetchannels", "+@all", "-publish", "allchannels", "(+publish &redpaxos:heartbeat:*)")
     with redis.Redis.from_url(redis_server.unix_url) as server:
@@ -103,6 +104,7 @@ def test_a_node_that_may_not_publish_is_not_ready(cluster, redis_server):
         server.execute_command("ACL", "DELUSER", "mute")
 
 
+@pytest.mark.slow
 @pytest.mark.needs("Linux")
 def test_a_member_whose_disk_stalls_is_named_although_its_proposer_answers(cluster, tmp_path, monkeypatch):
     """Starts a node as a program, so that it imports the module that stalls its syncs."""
@@ -137,6 +139,7 @@ def test_a_cluster_with_an_unfinished_restore_is_unhealthy(cluster):
         assert run(cluster, "health")[0] == 0
 
 
+@pytest.mark.slow
 def test_a_monitor_that_stops_frees_its_port_threads_and_client(cluster):
     before, client = set(threading.enumerate()), cluster.client()
     monitor = Monitor("n1", cluster.name, lambda: client)

@@ -149,6 +149,7 @@ def test_a_wrong_address_is_refused_before_anything_is_stored(redis_server, tmp_
         assert not (tmp_path / "n1").exists()
 
 
+@pytest.mark.slow
 def test_a_terminal_of_80_by_24_has_room_for_the_locks(served):
     """Starts `status --watch` as a program, which treats its output as a terminal."""
     cluster, client = served

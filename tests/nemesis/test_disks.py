@@ -41,6 +41,7 @@ def test_each_position_is_tried_with_each_error(tmp_path: Path, monkeypatch: pyt
     assert sorted(struck) == sorted(wanted)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("error", ["EIO", "ENOSPC"])
 def test_a_store_whose_creation_a_disk_fault_interrupted_is_created_again(tmp_path: Path, error: str) -> None:
     """The third write to the new file is SQLite's checkpoint at close, whose failure SQLite does not report."""

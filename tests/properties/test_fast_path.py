@@ -466,6 +466,13 @@ def compare_leaders(seeds, *, is_mixed, kind=Surroundings):
     return counts
 
 
+def test_a_short_comparison_reaches_every_branch_of_the_leaders_fast_path():
+    """These seeds give the coverage that `make test` requires. If a change shifts them, choose others."""
+    counts = compare_leaders([1, 7], is_mixed=True)
+    assert all(counts[kind, True] for kind in ("Call", "Submit", "Command")), counts
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seed_count", [15, pytest.param(300, marks=pytest.mark.prove)])
 def test_commands_and_watches_get_the_same_answers_on_the_fast_path(seed_count):
     """The runs take over two seconds together, and only together reach each rare case."""
@@ -475,12 +482,14 @@ def test_commands_and_watches_get_the_same_answers_on_the_fast_path(seed_count):
     assert counts["answered"] > 50
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed_count", [10, pytest.param(300, marks=pytest.mark.prove)])
 def test_published_appends_get_the_same_answers_on_the_fast_path_of_a_leader_without_sessions(seed_count):
     counts = compare_leaders(range(seed_count), is_mixed=True, kind=Publishers)
     assert counts["dict", True] > 100, counts
 
 
+@pytest.mark.slow
 def test_a_leader_with_its_fast_path_does_what_one_without_does():
     """The runs take over two seconds together, and only together reach each rare case."""
     counts = compare_leaders(range(15), is_mixed=False)

@@ -76,6 +76,7 @@ def test_every_docstring_can_be_rendered(trees):
     assert faults == {}
 
 
+@pytest.mark.slow
 def test_every_name_has_an_example_or_stands_in_one_of_its_module(trees):
     missing = []
     for module, members in REFERENCE.items():

@@ -166,6 +166,7 @@ def test_a_worker_that_lost_its_claim_writes_nothing(cluster):
         item.done()
 
 
+@pytest.mark.slow
 def test_many_workers_do_each_item_once(cluster, threads):
     mails = cluster.queue("q/claim/")
     ids = list(threads.map(mails.put, map(str, range(40))))

@@ -34,6 +34,7 @@ def test_a_recipe_keeps_its_invariants_under_the_faults_of_a_cluster(recipe):
     assert result.violation is None, result.report()
 
 
+@pytest.mark.slow
 def test_a_run_is_a_function_of_its_seed():
     first, second = (RecipeSimulation(plain_plan(7), "semaphore").run().trace.notes for _ in range(2))
     assert first == second

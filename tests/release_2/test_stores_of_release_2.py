@@ -11,6 +11,7 @@ from tests.stores import unpack
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("storage", ["journal", "sqlite"])
 def test_a_store_of_release_2_opens_with_all_its_data(redis_server, tmp_path, monkeypatch, storage):
     """Starts three nodes, and waits for a key with a TTL of 1.5 s to expire."""

@@ -21,6 +21,7 @@ def require_whole(client):
     assert client.machine("hotel").proxy(Hotel).guest_list() == {room: f"guest {room}" for room in range(0, 100, 5)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("storage", ["journal", "sqlite"])
 def test_a_store_opens_with_all_its_data_and_keeps_its_id_through_the_upgrade(
     redis_server, tmp_path, monkeypatch, storage, release
@@ -39,6 +40,7 @@ def test_a_store_opens_with_all_its_data_and_keeps_its_id_through_the_upgrade(
         eventually(lambda: [(report["cluster_release"], report["cluster_id"]) for report in client.status()] == turned)
 
 
+@pytest.mark.slow
 def test_a_backup_is_restored_completely(redis_server, tmp_path, release):
     """Starts a node."""
     unpack(wheel_of(release).with_name("sqlite.tar.xz"), tmp_path)

@@ -38,6 +38,7 @@ def test_a_reverted_voter_stops_and_no_second_value_is_decided():
     assert fired_without_violation(plans(revert_voter, range(3)))["copy stopped"] == 3
 
 
+@pytest.mark.slow
 def test_only_the_clone_stops_and_a_second_bootstrap_waits():
     fired = fired_without_violation(plans(clone_beside_original, range(2)))
     assert fired["copy stopped"] >= fired[CLONED] == fired[SECOND_BOOTSTRAP] == 2

@@ -58,6 +58,7 @@ def test_ttls_are_preserved_and_reported_correctly():
         assert result.violation is None, result.report()
 
 
+@pytest.mark.slow
 def test_a_ttl_that_is_not_preserved_is_found():
     """Runs clusters until one exposes the mutant."""
     with mutated(BY_NAME["a write that is to keep its key's time starts it again"]):

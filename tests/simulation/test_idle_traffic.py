@@ -76,6 +76,7 @@ class IdleCluster:
         return [node.stores["log"].round_used(LOG) for node in self.nodes.values()]
 
 
+@pytest.mark.slow
 def test_three_idle_nodes_and_a_client_move_a_third_of_37_kb_a_second():
     cluster = IdleCluster()
     rounds = cluster.rounds

@@ -55,6 +55,7 @@ def test_a_power_failure_keeps_synced_sectors_and_any_of_the_others(tmp_path: Pa
     assert min(fired[TORN], fired[REORDERED]) > 0
 
 
+@pytest.mark.slow
 def test_a_store_keeps_synced_writes_and_a_prefix_of_the_rest() -> None:
     world = World(1)
     left = set()

@@ -27,6 +27,7 @@ def test_some_upgrades_complete_and_some_stay_half_finished():
     assert (min(releases), max(releases)) == (1, RELEASE)
 
 
+@pytest.mark.slow
 def test_finalizing_before_every_member_supports_the_release_is_found():
     """Simulates upgrades until one exposes the bug, starting from a seed that is known to do so."""
     with mutated(BY_NAME["a node offers a release that it lacks"]):

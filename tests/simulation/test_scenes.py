@@ -70,6 +70,7 @@ def waiter_that_stands(scene, client):
     thread.join()
 
 
+@pytest.mark.slow
 def test_the_first_write_after_a_pause_is_done_although_it_is_sent_twice(scene):
     def script(client):
         client.kv.put("key", "before")

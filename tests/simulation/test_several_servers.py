@@ -57,6 +57,7 @@ def longest_pause(kind):
     return max(counts.count(count) for count in range(1, 60)) / 100
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", OUTAGES)
 def test_a_fault_of_the_busy_server_costs_no_election_and_no_retry(kind):
     assert longest_pause(kind) < 0.25

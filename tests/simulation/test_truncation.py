@@ -49,6 +49,7 @@ def test_a_node_that_continues_without_the_state_is_found(name: str) -> None:
         assert any(result.violation is not None for result in results)
 
 
+@pytest.mark.slow
 def test_an_append_is_not_retried_after_its_conflict_was_reported() -> None:
     """One packet names the leader, which wakes the retry, and reports a conflict whose condition comes true later."""
     result = run(plan=trimmed(166651321))

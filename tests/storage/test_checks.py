@@ -219,6 +219,7 @@ def test_an_older_store_refuses_a_damaged_learned_slot(open_store) -> None:
         open_store()
 
 
+@pytest.mark.slow
 def test_a_store_that_is_killed_at_any_statement_of_its_upgrade_opens_intact(
     store_kind: str, quick_path: Path, *, has_rowids: bool
 ) -> None:

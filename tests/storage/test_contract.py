@@ -282,6 +282,7 @@ def test_groups_are_told_apart_by_every_character(store: Storage) -> None:
         assert store.revision_of(group, "id") == 1 + number
 
 
+@pytest.mark.slow
 def test_thousands_of_groups_fit_one_batch(store: Storage) -> None:
     names = [f"decree/{number}" for number in range(3000)]
     put(

@@ -83,6 +83,7 @@ def test_a_refused_second_opening_does_not_unlock_the_store(start_writer: StartW
     assert "StoreInUseError" in errors.splitlines()[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 100])
 def test_every_acknowledged_write_survives_the_death_of_the_process(
     start_writer: StartWriter, open_store: OpenStore, count: int

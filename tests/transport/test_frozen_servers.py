@@ -9,6 +9,7 @@ from tests.transport.inbox import Inbox, publish_until_received, wait_until
 pytestmark = pytest.mark.server
 
 
+@pytest.mark.slow
 def test_a_frozen_server_is_noticed_and_used_again_after_it_thaws(server, connect, caplog):
     """Takes 2.5 s: a heartbeat has to be missing for long enough, and then a login."""
     inbox, transport = Inbox(), connect(server.url)

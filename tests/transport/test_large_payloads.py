@@ -41,6 +41,7 @@ def test_percent_signs_in_channels_and_payloads_are_published_as_they_are(server
     assert inbox.wait_for(3) == frames
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("buffer_limit", ["pubsub 4mb 1mb 60", "pubsub 0 0 0"])
 def test_a_giant_payload_kills_nothing(server, connect, buffer_limit):
     server.cli("CONFIG", "SET", "client-output-buffer-limit", buffer_limit)

@@ -51,6 +51,7 @@ def test_a_timeout_says_how_to_allow_more(server):
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("free_count", [0, 1])
 def test_a_server_that_is_out_of_connections_is_named_and_used_when_it_has_capacity(
     server, connect, caplog, free_count

@@ -157,6 +157,7 @@ def test_a_read_only_replica_is_named_in_one_line(server, connect, caplog):
         assert caplog.text.count(f"127.0.0.1:{replica.port} is a read-only replica") == 1
 
 
+@pytest.mark.slow
 def test_a_server_that_is_out_of_memory_is_named(server, connect, caplog, monkeypatch):
     """Only some releases of Redis refuse SUBSCRIBE then, but all refuse SET with the same words."""
     monkeypatch.setattr(subscriptions, "request", lambda _, key: b"SET %b 1\r\n" % key)

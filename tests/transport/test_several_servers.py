@@ -75,6 +75,7 @@ def test_a_users_client_gives_its_settings_and_stays_as_it_is(stack, server):
         assert (client.connection_pool.connection_kwargs, client.get("mine")) == (settings, "kept")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["planned", pytest.param("killed", marks=pytest.mark.prove)])
 def test_a_url_and_a_users_client_follow_a_sentinel_failover(stack, how):
     """Sentinel takes a second or two to promote the replica."""
@@ -118,6 +119,7 @@ def test_what_a_sentinel_refuses_is_explained_without_a_password(stack, redis_se
     assert "S3cret" not in caplog.text
 
 
+@pytest.mark.slow
 def test_a_redis_cluster_delivers_once_and_survives_the_loss_of_a_node(stack):
     """The nodes of a Redis Cluster take a second or two to meet."""
     buses = [free_port(), free_port()]

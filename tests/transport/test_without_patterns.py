@@ -43,6 +43,7 @@ def listening(stack, servers, name):
     return transport, inbox
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["no command", "an ACL"])
 def test_payloads_arrive_unchanged_under_their_senders_names_also_after_a_reconnect(
     request, connect, caplog, monkeypatch, how
@@ -136,6 +137,7 @@ def test_an_acl_that_allows_only_certain_patterns_keeps_them(stack, server):
     assert inbox.wait_for(1) == [(CHANNELS.outgoing("n1", "n2"), b"plain")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("commands", ["+client", "-client", "-client -ping"])
 def test_an_acl_that_refuses_both_ways_is_named(server, connect, caplog, commands):
     url = forbidden(server, "resetchannels", "&redpaxos:heartbeat:*", "&redpaxos:*:from:n1", "(+subscribe allchannels)")

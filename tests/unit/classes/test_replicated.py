@@ -90,6 +90,7 @@ def test_a_snapshot_keeps_the_state_and_the_order_of_dicts(shop):
     assert run(as_machine("other", Shop()), "names") == []
 
 
+@pytest.mark.slow
 def test_results_and_digests_do_not_depend_on_the_hash_seed():
     """Starts two interpreters."""
     program = f"""from {__name__} import *

@@ -200,6 +200,7 @@ def test_a_change_reaches_every_host(step):
     require_same_everywhere(FILL, step, step)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_changes_in_any_order_reach_every_host(seed):
     require_same_everywhere(FILL, *Random(seed).choices(CHANGES, k=40))
@@ -365,6 +366,7 @@ def test_a_job_ends_early_when_its_responses_or_changes_are_large():
     assert list(map(len, host.runner.run(host.machine.job_for(host.runner.version, reads, calls)))) == [2, 2]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "step", ["self.rows[5].count += 1", "self.queue.pop(0)", "self.queue[5].count = 0", "self.seen.add(-1)"]
 )

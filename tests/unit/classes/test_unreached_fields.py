@@ -166,6 +166,7 @@ def step_count(work):
     return len(events)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("writer", "kind"), [(Book, Book), (SlimBook, SlimBook), (WiderBook, Book)])
 @pytest.mark.parametrize(
     "before",

@@ -1,5 +1,6 @@
 """A watch fails if and only if the history has dropped a change that it needs."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -93,6 +94,7 @@ keys = st.text("abc", max_size=3)
 operations = st.builds(Put, keys, st.just(b"")) | st.builds(Delete, keys, st.booleans())
 
 
+@pytest.mark.slow
 @given(st.lists(st.lists(operations, min_size=1, max_size=8), max_size=12), st.integers(1, 8), keys)
 def test_a_page_that_is_not_lost_has_every_change(transactions, span_count, watched):
     store, whole = WatchedStore(history_count=2), WatchedStore(history_count=1000)

@@ -13,6 +13,7 @@ _EIGHT = [character * count for character in "ab" for count in range(1, 5)]
 
 
 # Random examples seldom remove all keys of a part.
+@pytest.mark.slow
 @example(begun=set(_EIGHT), changed=_EIGHT[:4], first="", end=None, after=None)
 @example(begun=set(_EIGHT), changed=_EIGHT[4:], first="", end=None, after=None)
 @given(begun=st.sets(_ANY), changed=st.lists(_ANY), first=_ANY, end=st.none() | _ANY, after=st.none() | _ANY)

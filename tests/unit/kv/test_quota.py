@@ -170,6 +170,7 @@ operations = puts | st.builds(Delete, keys | st.just("k"), st.booleans()) | st.b
 commands = operations | st.builds(Add, keys, st.just(5)) | st.lists(operations, max_size=4).map(lambda some: txn(*some))
 
 
+@pytest.mark.slow
 @settings(max_examples=60)
 @given(st.lists(st.lists(commands, min_size=1, max_size=3), max_size=8), st.integers(1, 14_000))
 def test_replicas_decide_by_the_live_size_regardless_of_their_garbage(runs, limit_bytes):

@@ -365,6 +365,7 @@ def apply(model: dict[str, tuple[bytes, int]], write: Put | Delete | CompareAndS
             return apply(model, Delete(key) if value is None else Put(key, value), revision)
 
 
+@pytest.mark.slow
 @given(st.lists(WRITES, max_size=30))
 def test_the_store_and_its_history_agree_with_a_dict(writes: list[Put | Delete | CompareAndSet]) -> None:
     store, model, revision = Store(), dict[str, tuple[bytes, int]](), 0

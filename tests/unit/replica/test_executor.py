@@ -200,6 +200,7 @@ def test_a_limited_number_of_sessions_is_opened(monkeypatch: pytest.MonkeyPatch)
     assert len(executor.sessions) == 2
 
 
+@pytest.mark.slow
 def test_a_session_with_too_many_unsettled_results_ends() -> None:
     executor, machine = opened()
     executor.execute(1, batch(*(operation(number, machine="") for number in range(1, KEPT_RESULT_COUNT + 1))))

@@ -42,6 +42,7 @@ def timers(effects: Effects) -> list[str]:
     return [timer.name for timer in effects.timers]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("removal", REMOVALS)
 def test_a_large_removal_is_freed_in_slices(removal: str) -> None:
     node = Node()
@@ -68,6 +69,7 @@ def test_cleanup_continues_after_an_in_process_restart() -> None:
     assert timers(node.replica.handle("n", Begin())) == [FREE]
 
 
+@pytest.mark.slow
 def test_puts_free_garbage_faster_than_they_add_keys() -> None:
     node = Node()
     node.execute(REMOVALS["prefix"])

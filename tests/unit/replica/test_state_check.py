@@ -203,6 +203,7 @@ def test_keys_from_a_backup_match_their_checksum():
     assert restored(keys).digest() == keys.digest()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_replicas_agree_whatever_their_batches_garbage_and_restarts(seed):
     chance = random.Random(seed)

@@ -226,6 +226,7 @@ def test_a_repeated_json_proposal_over_the_limit_is_announced_if_it_was_executed
     assert handler.handle("p1", json_request(BLUE)) == Effects(announce=(repetition(LOG, BLUE_ENTRY),))
 
 
+@pytest.mark.slow
 def test_many_values_without_an_id_are_found_quickly_and_forgotten_once_executed() -> None:
     handler = leading()
     nameless = [Command("", b"%d" % (number % 5000)) for number in range(10_000)]
