@@ -1,6 +1,6 @@
 """The long verification run: `python -m tests.prove`, or `make prove`.
 
-It takes four hours on two cores, or days with `--large`. It can be stopped at any time, and resumes where it left off.
+It takes many hours on two cores, or days with `--large`. It can be stopped at any time, and resumes where it left off.
 
 The engines run one after another, each up to its count, and show their progress. Their output is in proof/ENGINE.log,
 and their results in proof/results.json. `--scale 0.01` runs a hundredth of each, to check that they all work. Each

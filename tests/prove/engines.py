@@ -158,7 +158,7 @@ ENGINES = (
     ),
     _simulation("walk", "clusters on a random walk", 2_000),
 )
-"""The fastest engines come first, to find easy bugs early. Together they must fit in four hours on two cores."""
+"""The engines, in the order in which they run."""
 
 LARGE_COUNTS = {
     "properties": 5_000,

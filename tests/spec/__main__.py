@@ -17,7 +17,7 @@ from tests.spec.tlc import LONG, SPEC, check
 
 CASES = ("Newcomers", "SameNameTwice", "Seats", "Rounds", "Pages")
 ENDING_CASE_COUNT = 3
-"""The number of leading cases that together take about twenty minutes on two cores."""
+"""The number of leading cases whose search ends. The first takes about half an hour on two cores."""
 _MODULES = dict.fromkeys(CASES[:3], "Members")
 _DAY_SECONDS = 24 * 3600.0
 
