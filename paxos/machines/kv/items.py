@@ -11,7 +11,7 @@ from zlib import crc32
 
 from redpaxos.paxos.errors import DamagedStateError
 from redpaxos.paxos.machines.checksums import verified_sizes
-from redpaxos.paxos.machines.kv.hidden import keys_in
+from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX, keys_in
 from redpaxos.paxos.machines.kv.keys import Runs, SortedKeys
 from redpaxos.paxos.machines.kv.messages import PAGE_BYTES, PAGE_COUNT, Found, Get, Item, Range, encode
 
@@ -71,7 +71,13 @@ class Items:
         limit = max(0, min(question.limit, PAGE_COUNT))
         items: list[Item] = []
         size = 0
-        for key in keys_in(self.keys, question, hides_records=hides_records):
+        # Most ranges are prefixes that cannot contain a record, so their keys need no check.
+        if question.end is None and not RECORD_PREFIX.startswith(question.first):
+            in_order = self.keys.backwards if question.descending else self.keys.between
+            keys = in_order(question.first, None, question.after)
+        else:
+            keys = keys_in(self.keys, question, hides_records=hides_records)
+        for key in keys:
             if len(items) == limit or size >= PAGE_BYTES:
                 return Found(tuple(items), revision, more=True)
             items.append(self.by_key[key])
