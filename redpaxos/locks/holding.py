@@ -65,7 +65,7 @@ class Holding(Event):
 
     # Callers set these.
     claim: Item | None = None  # Set once the claim is acquired.
-    is_over = False  # Whether the claim was released.
+    is_over = False  # Whether the claim was released. The client's thread sets it too, before the removal.
     is_in_block = False  # Whether a `with` holds the claim, in which case it is released at process exit at the latest.
     # A holder may remove the claim in a transaction of its own. These two are set before and after that transaction.
     is_leaving = False
@@ -160,15 +160,21 @@ class Holding(Event):
             self.give_up()
             raise
 
-    def take(self, prize: object) -> bool:
+    def take(self, prize: object, ticket: object = None) -> bool:
         """Return True for the first call with this `prize`, and False for all later calls from any thread.
 
         This resolves two races. A caller can pick up its claim while the client's thread is revoking the claim, and
         several callers can release the same acquisition. setdefault() is atomic, so there is no mutex that an exception
-        could leave locked.
+        could leave locked. A caller that may have to call give_back() passes a new object as its `ticket`.
         """
-        ticket = object()
+        if ticket is None:
+            ticket = object()
         return self._taken.setdefault(prize, ticket) is ticket
+
+    def give_back(self, prize: object, ticket: object) -> None:
+        """Undo take(), if this ticket has won the prize."""
+        if self._taken.get(prize) is ticket:
+            del self._taken[prize]
 
     def sure_until(self) -> float:
         """Return the time until which the claim's session is guaranteed to last, or infinity if it has no session.
@@ -230,8 +236,8 @@ class Holding(Event):
         Closing the client or exiting the process waits up to `linger_seconds` for the removal.
         """
         if not self.is_over:
-            # Post before setting the flag. If an exception comes between the two, a second call simply posts again.
-            self._thread.post(self._end, linger_seconds, reply=self._removed)
+            # Post before setting the flag. If an exception comes between the two, posting again does no harm.
+            self._thread.post(self._end_released, linger_seconds, reply=self._removed)
             self.is_over = True
 
     def leave(self, error: BaseException | None) -> None:
@@ -427,6 +433,13 @@ class Holding(Event):
             return
         self.set()
         self._end(ROUND_TRIP_SECONDS)
+
+    def _end_released(self, linger_seconds: float) -> None:
+        """Remove a claim that its caller has released."""
+        # That caller may be descheduled before it sets the flag. The next holder must already see the flag, or its
+        # release() could pick this acquisition instead of its own.
+        self.is_over = True
+        self._end(linger_seconds)
 
     def _end(self, linger_seconds: float) -> None:
         """Cancel any waiting attempt, and remove the claim in whatever state it is; idempotent."""

@@ -284,7 +284,14 @@ class Lock(ClaimQueue, Described):
         - RejectedError if the lock was not acquired, or if this caller's acquire() has failed and another caller holds
           the lock in a `with`.
         """
-        self._release(self._releasable(self.callers.current()), self._store.seconds(timeout))
+        ticket = object()
+        try:
+            self._release(self._releasable(self.callers.current(), ticket), self._store.seconds(timeout))
+        except BaseException:
+            # If the call failed before it released the acquisition that it chose, a later call must be able to.
+            for holding in self._unreleased():
+                holding.give_back("unlock", ticket)
+            raise
 
     def release_nowait(self) -> None:
         """Release the lock if this caller has acquired it, without waiting for a response.
@@ -344,7 +351,7 @@ class Lock(ClaimQueue, Described):
         caller = block.caller if is_collected and block.caller else self.callers.current()
         mine = self._own(caller)
         if block.held is None:
-            holding = self._releasable(caller)
+            holding = self._releasable(caller) if mine is None else mine
         elif block.held.is_over:
             holding = mine  # The body released, and may have reacquired. Leave other callers' acquisitions alone.
         else:
@@ -421,15 +428,20 @@ class Lock(ClaimQueue, Described):
             raise RejectedError(f"{problem}: read token, guard and lost where it was acquired, and pass those on")
         return next(iter(owners), self._latest)
 
-    def _releasable(self, caller: Caller) -> Holding | None:
+    def _releasable(self, caller: Caller, ticket: object = None) -> Holding | None:
         """Return the acquisition that release() should end for this caller, or None if there is none.
 
         This is the caller's own acquisition. A caller without one may release another caller's acquisition, as with
         `threading.Lock`. In that case, a holder whose context the caller inherited comes first. A reentrant lock can be
         released only by its own thread.
+
+        Overlapping calls end different permits, as consecutive calls would: each takes its choice with its `ticket`.
         """
         if (mine := self._own(caller)) is not None:
-            return mine
+            # A `with` and a reentrant lock always release their own acquisition.
+            is_interchangeable = self._IS_SHARED and not self._is_reentrant and not mine.is_in_block
+            if not is_interchangeable or mine.take("unlock", ticket):
+                return mine
         if self._is_reentrant:
             return next((held for held, owner in self._owners().items() if owner.runner == caller.runner), None)
         owners = self._owners()
@@ -452,8 +464,8 @@ class Lock(ClaimQueue, Described):
                 "acquired"
             )
             log.warning(warning, self._what)
-        # Several callers may get here concurrently, and take() gives each acquisition to only one of them.
-        return next((held for held in candidates if held.take("unlock")), None)
+        # If other calls have taken every candidate, an owner joins the release of its own permit.
+        return next((held for held in candidates if held.take("unlock", ticket)), mine)
 
     def _has_failed_to_acquire(self, caller: Caller) -> bool:
         """Return whether the caller's last acquire() on this object failed."""
