@@ -4,9 +4,10 @@ Each kind of corruption is a method, which also specifies the kind of rejection 
 determined by a seed and its number.
 """
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from random import Random
-from typing import Any
+from types import NoneType
+from typing import Any, get_args
 
 import msgspec
 from msgspec import Struct
@@ -27,7 +28,6 @@ from redpaxos.paxos.messages.codec import (
 )
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.published.channels import PROPOSE
-from redpaxos.paxos.values import Append, Part
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT
 from tests.fuzz.values import message
 
@@ -306,7 +306,8 @@ class CaseGenerator:
         whole = msgspec.msgpack.decode(msgspec.msgpack.encode(envelope))
         places = [place for place in _leaves(whole) if fits(place[0][place[1]])]
         if part == _NIL:
-            places = [place for place in places if not _is_optional_number(*place)]
+            optional = set(_optional_places(envelope, whole))
+            places = [(parent, index) for parent, index in places if (id(parent), index) not in optional]
         parent, index = self._chance.choice(places)
         parent[index] = _MARK
         return Case(way, channel, HEADER + msgspec.msgpack.encode(whole).replace(_MARK_BYTES, part, 1), "undecodable")
@@ -328,13 +329,20 @@ class CaseGenerator:
         return Case("the JSON channel", CHANNELS.json_channel(PROPOSE), text, BAD_JSON)
 
 
-def _is_optional_number(parent: list[Any], index: int) -> bool:
-    """Return whether this is a condition or the time of an append, the only numbers in a frame that may be None."""
-    if len(parent) == len(Part.__struct_fields__) and [*map(type, parent)] == [str, int, int, int]:
-        return Part.__struct_fields__[index] == "if_version"
-    fields = ("tag", *Append.__struct_fields__)
-    is_append = len(parent) == len(fields) and parent[0] == Append.__struct_config__.tag
-    return is_append and fields[index] in ("if_last_revision", "time")
+def _optional_places(value: object, decoded: object) -> Iterator[tuple[int, int]]:
+    """Yield the id of the list and the index of each field that may be None. `decoded` is `value` as plain lists."""
+    if not isinstance(decoded, list):
+        return
+    if isinstance(value, msgspec.Struct):
+        first_index = int(value.__struct_config__.tag is not None)
+        # The encoding may omit the last fields.
+        for index, field in zip(range(first_index, len(decoded)), msgspec.structs.fields(value), strict=False):
+            if NoneType in get_args(field.type):
+                yield id(decoded), index
+            yield from _optional_places(getattr(value, field.name), decoded[index])
+    elif isinstance(value, tuple | list):
+        for item, decoded_item in zip(value, decoded, strict=True):
+            yield from _optional_places(item, decoded_item)
 
 
 def _leaves(whole: list[Any]) -> list[tuple[list[Any], int]]:
