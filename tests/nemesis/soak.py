@@ -144,6 +144,7 @@ def soak_round(
 def check_memory(done: Round) -> None:
     """Raise AssertionError if the nodes' memory kept growing, or if the run was too short to judge."""
     memory = Memory(done.memory)
+    assert memory.growth < math.inf, f"seed {done.seed}: too few samples to judge memory growth: run for longer"
     assert memory.growth <= MOST_GROWTH, (
         f"seed {done.seed}: memory grew to {memory.growth:.2f} times of what it was: {memory.eighths}"
     )

@@ -36,3 +36,8 @@ def test_a_leak_exceeds_the_allowed_growth() -> None:
     leaking = Round("soak", 7, 5, memory=[(float(second), [90.0, 80.0 + 2 * second]) for second in range(64)])
     with pytest.raises(AssertionError, match=r"seed 7: memory grew to 1\.\d+ times"):
         check_memory(leaking)
+
+
+def test_a_run_that_is_too_short_fails_and_says_so() -> None:
+    with pytest.raises(AssertionError, match="too few samples"):
+        check_memory(Round("soak", 7, 5, memory=[(float(second), [80.0]) for second in range(7)]))
