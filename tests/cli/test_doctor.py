@@ -17,7 +17,7 @@ from tests.readme.pages import blocks
 from tests.servers import RedisServer, Sentinel
 from tests.transport.tls import tls_proxy, write_certificate
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 
 PATIENT = "?socket_timeout=60"
 UNCOUNTED_SIZE = "min-string-size-avoid-copy-reply"
@@ -81,7 +81,6 @@ def test_it_tries_no_server_unless_one_is_named(redpaxos, monkeypatch):
     assert (done.exit_code, "specify the server" in said(done)) == (2, True)
 
 
-@pytest.mark.slow
 def test_the_users_of_the_manual_pass_for_their_own_channels_only(server, doctor):
     for line in blocks("docs/security.md")[0].text.splitlines():
         server.cli(*line.split())
@@ -169,7 +168,6 @@ def test_a_distant_server_gets_advice(server, doctor, monkeypatch):
         assert "election_timeout_seconds" in doctor(proxy.url)["round trip"]
 
 
-@pytest.mark.slow
 def test_tls_is_verified_unverified_or_refused(server, doctor, tmp_path, monkeypatch):
     monkeypatch.setenv("SSL_CERT_FILE", os.devnull)  # Each connection would load all of the system's CA certificates.
     write_certificate(stem := tmp_path / "server", x509.IPAddress(ip_address("127.0.0.1")))

@@ -24,10 +24,9 @@ from tests.forks import Fork
 from tests.integration.cluster import eventually
 from tests.servers import RedisServer, freeze
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 
 
-@pytest.mark.slow
 def test_a_command_runs_with_its_token_and_its_exit_code_is_passed_on(cluster: Redpaxos, tmp_path: Path) -> None:
     tokens = []
     for code in (0, 7):
@@ -39,7 +38,6 @@ def test_a_command_runs_with_its_token_and_its_exit_code_is_passed_on(cluster: R
     assert cluster("lock", "run", "job", "--", "sh", "-c", "kill -9 $$").exit_code == 137
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     "arguments",
     [
@@ -53,7 +51,6 @@ def test_options_after_the_command_belong_to_the_command(cluster: Redpaxos, argu
     assert cluster("lock", "run", *arguments).exit_code == 9
 
 
-@pytest.mark.slow
 def test_waiting_processes_are_listed_and_can_give_up(cluster: Redpaxos, redis_server: RedisServer) -> None:
     with supervisor(redis_server, "busy", "--holder", "a") as holds:
         eventually(lambda: "busy  held by a, token" in cluster("lock", "ls").stdout)
@@ -108,7 +105,6 @@ def test_a_command_is_stopped_when_its_lock_is_lost(cluster: Redpaxos, redis_ser
         assert process.wait(20) == 5
 
 
-@pytest.mark.slow
 def test_a_command_that_ended_while_the_lock_was_held_succeeds_even_if_the_release_fails(
     cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
@@ -121,7 +117,6 @@ def test_a_command_that_ended_while_the_lock_was_held_succeeds_even_if_the_relea
             assert process.wait(20) == 0
 
 
-@pytest.mark.slow
 def test_a_command_that_outlived_its_lock_does_not_count_as_done(
     cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path
 ) -> None:
@@ -156,7 +151,6 @@ def test_a_command_whose_lock_is_lost_is_killed_immediately() -> None:
     assert patiences[0] == 0.0
 
 
-@pytest.mark.slow
 def test_lock_run_also_waits_for_the_cluster_until_its_deadline(
     redpaxos: Redpaxos, redis_server: RedisServer, start_node: StartNode
 ) -> None:
@@ -189,7 +183,6 @@ def test_signals_are_forwarded_to_the_command(cluster: Redpaxos, redis_server: R
         assert process.wait(20) == 3
 
 
-@pytest.mark.slow
 def test_the_command_gets_ctrl_c_only_once(cluster: Redpaxos, redis_server: RedisServer, tmp_path: Path) -> None:
     file = tmp_path / "signals"
     keys, terminal = os.openpty()

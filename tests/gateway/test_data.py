@@ -13,7 +13,7 @@ from redpaxos.kv import Expiring, Put
 from redpaxos.paxos.machines.kv.messages import SetQuota
 from tests.integration.cluster import eventually
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 
 OK = b"+OK\r\n"
 
@@ -247,7 +247,6 @@ def test_watch_sees_a_missing_key_that_was_created_and_deleted(gateway, python, 
     assert client("EXEC") == reply
 
 
-@pytest.mark.slow
 def test_scan_continues_at_any_gateway_and_finds_each_key_once(gateway, other_gateway, python):
     names = {f"k{number}".encode() for number in range(2100)}
     for written in [python.kv.submit(Put(f"redis/0/{name.decode()}", b"")) for name in names]:

@@ -13,7 +13,7 @@ from tests.gateway.gateways import write_users
 from tests.gateway.test_pipelines import NIL, OK, ONE, ZERO, ask, codes, send
 from tests.integration.cluster import eventually
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 
 WAIT = "LOCK job waiter 600000 600000"
 TRYAGAIN, UNKNOWN = b"-TRYAGAIN", b"-UNKNOWN"
@@ -228,7 +228,6 @@ def test_a_pipeline_with_an_unknown_write_neither_begins_nor_ends_with_tryagain(
     assert (replies[0], replies[-1]) == (UNKNOWN, UNKNOWN)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [0, 2])
 def test_a_gateway_that_stops_answers_a_whole_pipeline(start_gateway, python, monkeypatch, seconds):
     monkeypatch.setattr(limits, "DRAIN_SECONDS", seconds)

@@ -18,6 +18,8 @@ from redpaxos.client import Client
 from redpaxos.paxos.machines.kv.messages import SetQuota
 from tests.logs import records_of
 
+pytestmark = pytest.mark.slow
+
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 
 NOON = crontab(hour=12, minute=0)

@@ -19,6 +19,8 @@ from tests.cli.test_backup_streams import backup_of, running
 from tests.integration.cluster import eventually
 from tests.integration.test_producer import send_all, values_in
 
+pytestmark = pytest.mark.slow
+
 KEY = "ids/producer/#/p"
 DAY_SECONDS = 24 * 60 * 60
 EXPIRING = Settings(duplicate_window_days=8 / DAY_SECONDS)
@@ -215,7 +217,6 @@ def test_a_producer_that_is_behind_does_not_lower_the_record(client: Client) -> 
     assert client.kv.get(KEY) == record
 
 
-@pytest.mark.slow
 def test_the_survey_finds_the_settings_of_the_nodes() -> None:
     with LocalCluster("memory", settings=Settings(duplicate_window_days=0, value_bytes=1000)) as nodes:
         client = nodes.connect()
@@ -225,7 +226,6 @@ def test_the_survey_finds_the_settings_of_the_nodes() -> None:
         assert client.kv.ttl(KEY) == float("inf")
 
 
-@pytest.mark.slow
 def test_values_whose_ids_have_expired_are_recognized(forgetful: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("redpaxos.client.producer._WAITING_COUNT", 10)
     monkeypatch.setattr("redpaxos.rpc.producer_record._CHECKPOINT_COUNT", 4)
@@ -250,7 +250,6 @@ def test_values_whose_ids_have_expired_are_recognized(forgetful: Client, monkeyp
     assert position(forgetful, stream="ann") == 110
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_sent_again", [False, True])
 def test_a_digest_that_was_trimmed_away_is_restored_by_sending_the_values(
     forgetful: Client, is_sent_again: bool
@@ -271,7 +270,6 @@ def test_a_digest_that_was_trimmed_away_is_restored_by_sending_the_values(
     assert position(forgetful) == forgetful.end_revision() - 1 == 3 + is_sent_again
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("was_closed", [False, True])
 def test_a_record_that_is_older_than_the_window_is_trusted_only_if_its_producer_was_closed(
     forgetful: Client, monkeypatch: pytest.MonkeyPatch, was_closed: bool
@@ -293,7 +291,6 @@ def test_a_record_that_is_older_than_the_window_is_trusted_only_if_its_producer_
         assert forgetful.end_revision() == 3
 
 
-@pytest.mark.slow
 def test_an_open_producer_keeps_its_record_and_an_unused_record_expires() -> None:
     with LocalCluster("memory", settings=EXPIRING) as nodes:
         client = nodes.connect()
@@ -305,7 +302,6 @@ def test_an_open_producer_keeps_its_record_and_an_unused_record_expires() -> Non
         eventually(lambda: not list(client.kv.items("ids/producer/#/")), 60)
 
 
-@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
 def test_a_producer_resumes_from_a_restored_backup(redis_server, tmp_path) -> None:

@@ -37,6 +37,8 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.integration.cluster import DEADLINE_SECONDS, eventually
 
+pytestmark = pytest.mark.slow
+
 FULL = StorageError("no space left on device")
 
 
@@ -103,7 +105,6 @@ def store_a_key(options):
 @pytest.mark.parametrize(
     ("error", "expected_text"), [(FULL, "no space left"), (MemoryError(), "MemoryError"), (SystemExit(3), "SystemExit")]
 )
-@pytest.mark.slow
 def test_a_node_recovers_automatically_and_reports_its_real_state_meanwhile(options, caplog, error, expected_text):
     with redpaxos.serve(**options) as node, node.connect() as client:
         client.kv.put("key", "value")
@@ -122,7 +123,6 @@ def test_a_node_recovers_automatically_and_reports_its_real_state_meanwhile(opti
     assert node.wait(0)
 
 
-@pytest.mark.slow
 def test_a_node_frees_its_directory_even_if_its_last_snapshot_raises(reusable):
     with raising(LearnerCycle, "_save_final_snapshot", MemoryError()):
         store_a_key(reusable)
@@ -132,7 +132,6 @@ def test_a_node_frees_its_directory_even_if_its_last_snapshot_raises(reusable):
             assert client.kv.get("key").value == b"value"
 
 
-@pytest.mark.slow
 def test_after_a_failure_a_node_reads_and_checks_its_stores_and_frees_its_memory(options, monkeypatch):
     checked_before, left_counts, replicas, failed = [], [], weakref.WeakSet(), weakref.WeakSet()
     check, make = Database.check, Replica.__init__
@@ -209,7 +208,6 @@ def test_an_inaccessible_disk_raises_only_in_wait(options):
     assert failure is not None
 
 
-@pytest.mark.slow
 def test_with_a_damaged_store_the_application_continues_through_the_other_nodes(reusable, tmp_path, caplog):
     reusable["members"] = ["n1", "n2", "n3"]
     own = reusable | {"transport": reusable["transport"]()}
@@ -275,7 +273,6 @@ def test_the_pauses_double_up_to_a_limit_and_reset_after_a_minute_without_failur
     assert [pauses.after_failure() for _ in range(2)] == [1, 2]
 
 
-@pytest.mark.slow
 def test_a_node_whose_stores_are_gone_makes_no_new_ones_and_waits_for_them(reusable, tmp_path):
     store_a_key(reusable)
     directory = reusable["data_dir"]

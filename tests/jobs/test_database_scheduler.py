@@ -19,6 +19,8 @@ from django.test import override_settings
 from redpaxos.celery import DatabaseScheduler
 from tests.logs import records_of
 
+pytestmark = pytest.mark.slow
+
 
 class Crash(BaseException):
     """Simulates a crash of beat at the current line."""
@@ -369,7 +371,6 @@ def test_an_expired_row_blocks_no_other(shop, add):
     assert shop.beat("12:00", running) == ["noon"]
 
 
-@pytest.mark.slow
 def test_edits_leave_beat_most_of_its_time_for_sending(shop, add, monkeypatch):
     """Reading the rows takes a second, and sending a task a tenth of a second. Each task saves a row."""
     rows = [add(f"row {number}", hour=12) for number in range(60)]
@@ -471,7 +472,6 @@ def test_a_project_without_time_zone_support_works(shop, add):
         assert f"{row.last_run_at:%H:%M}" == "11:31"
 
 
-@pytest.mark.slow
 def test_the_package_needs_no_django():
     program = "import sys; sys.modules['django'] = None; from redpaxos.celery import *; DatabaseScheduler"
     subprocess.run([sys.executable, "-c", program], check=True)

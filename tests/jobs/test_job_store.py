@@ -29,6 +29,8 @@ from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import KeyValueStore
 from tests.integration.cluster import DEADLINE_SECONDS, eventually
 
+pytestmark = pytest.mark.slow
+
 RUNS = SimpleQueue()
 RUN = f"{__name__}:run"
 SECOND = timedelta(seconds=1)

@@ -29,7 +29,7 @@ from redpaxos.redis.clients import client_for
 from redpaxos.transport.open import open_transport
 from tests.integration.cluster import eventually
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 
 NUMBERS = count()
 OURS = pytest.mark.parametrize("package", [redpaxos.redis], ids=["ours"])
@@ -263,7 +263,6 @@ def test_all_clients_of_one_redis_share_one_connection(redis_server, direct):
     assert len(found) == 1
 
 
-@pytest.mark.slow
 @pytest.mark.processes
 def test_a_lock_outlives_its_process_only_with_a_timeout(redis_server, direct):
     program = f"""
@@ -448,7 +447,6 @@ def run(redis_server, program):
     assert (done.returncode, done.stderr) == (0, "")
 
 
-@pytest.mark.slow
 @pytest.mark.processes
 def test_process_exit_releases_the_lock_and_the_exit_of_a_fork_does_not(redis_server, direct):
     program = """
@@ -521,7 +519,6 @@ def test_a_new_secret_file_gets_a_new_client(redis_server, direct, tmp_path, mon
     assert client_for(server, "signed") is not first
 
 
-@pytest.mark.slow
 @pytest.mark.processes
 def test_the_cache_of_django_makes_locks_of_the_cluster(redis_server, direct):
     program = f"""

@@ -19,6 +19,8 @@ from redpaxos.cli import cli
 from tests.pods import client_secret, environment_of, mount_secret
 from tests.servers import RedisServer
 
+pytestmark = pytest.mark.slow
+
 ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "docs/deploy"
 KINDS = {found["kind"]: found for found in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())}
@@ -71,7 +73,6 @@ def test_the_budget_and_the_service_find_the_pods_and_a_quorum_stays():
     assert KINDS["StatefulSet"]["spec"]["updateStrategy"] == {"type": "OnDelete", "rollingUpdate": None}
 
 
-@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.needs("openssl")

@@ -11,6 +11,8 @@ from tests.mutations.mutant import Mutant, mutated
 from tests.transcripts.test_transcripts import TRAPS
 from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store
 
+pytestmark = pytest.mark.slow
+
 ONE_SHORT = BY_NAME["a quorum one short is enough for phase 2"]
 
 

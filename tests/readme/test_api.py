@@ -17,6 +17,8 @@ import redpaxos
 from tests.readme.api import REFERENCE
 from tests.readme.pages import ROOT
 
+pytestmark = pytest.mark.slow
+
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 
 NAMES = {
@@ -68,7 +70,6 @@ def test_every_name_and_method_has_a_docstring():
     assert [path for path, member in EVERYTHING.items() if not member.__doc__ and path not in overrides] == []
 
 
-@pytest.mark.slow
 def test_every_docstring_can_be_rendered(trees):
     faults = {
         DOCSTRINGS[text]: node.astext() for text, tree in trees.items() for node in tree.findall(nodes.system_message)
@@ -76,7 +77,6 @@ def test_every_docstring_can_be_rendered(trees):
     assert faults == {}
 
 
-@pytest.mark.slow
 def test_every_name_has_an_example_or_stands_in_one_of_its_module(trees):
     missing = []
     for module, members in REFERENCE.items():

@@ -16,6 +16,8 @@ from tests.histories import MODELS
 from tests.readme.pages import PAGES, ROOT, blocks
 from tests.readme.reader import Reader, comparable, matches
 
+pytestmark = pytest.mark.slow
+
 BLOCKS = [block for page in PAGES for block in blocks(page)]
 # The clients of these pages are recorded, and their histories are checked.
 RECORDED = ("README.md", "docs/reference.md", "docs/json-channels.md", "docs/python.md", "docs/recipes.md")
@@ -67,7 +69,6 @@ def test_each_block_prints_what_its_page_says(story, block):
 @pytest.mark.processes
 @pytest.mark.needs("redis-cli")
 @pytest.mark.needs("redis-server")
-@pytest.mark.slow
 @pytest.mark.timeout(900)
 def test_one_order_explains_what_all_clients_were_told(story):
     """It runs the pages if no other test has."""
@@ -78,7 +79,6 @@ def test_one_order_explains_what_all_clients_were_told(story):
     assert [line for chronicle in chronicles for line in chronicle.contradictions()] == []
 
 
-@pytest.mark.slow
 def test_the_tests_on_the_pages_pass(tmp_path):
     """One of them simulates some dozens of clusters."""
     tests = [block for block in BLOCKS if block.mark == "test"]

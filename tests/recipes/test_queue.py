@@ -24,6 +24,8 @@ from redpaxos.transport.memory import MemoryTransport
 from tests.integration.cluster import eventually
 from tests.transport.inbox import wait_until
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture(scope="module", params=[CLAIM_RELEASE - 1, RELEASE], ids="release-{}".format)
 def release(request):
@@ -166,7 +168,6 @@ def test_a_worker_that_lost_its_claim_writes_nothing(cluster):
         item.done()
 
 
-@pytest.mark.slow
 def test_many_workers_do_each_item_once(cluster, threads):
     mails = cluster.queue("q/claim/")
     ids = list(threads.map(mails.put, map(str, range(40))))

@@ -20,6 +20,8 @@ from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster
 from redpaxos.textbook import Acceptor, Network, Prepare, Proposer, Recording, memory_network
 
+pytestmark = pytest.mark.slow
+
 # Prints the fields of the pickled structs on its input, and then their pickles.
 _REPICKLE = """
 import pickle, sys

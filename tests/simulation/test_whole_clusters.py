@@ -18,6 +18,8 @@ from redpaxos.simulation.scenarios.fault_kinds import CONSEQUENCES, FAULTS
 from redpaxos.simulation.scenarios.plan import ROUNDS, WALK, ClientPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw
 
+pytestmark = pytest.mark.slow
+
 SCHEDULES = [
     (ROUNDS, 4),
     pytest.param(WALK, 10, marks=pytest.mark.slow),
@@ -46,7 +48,6 @@ def summary_of(scheduler: str, run_count: int) -> Totals:
     return campaign.summary
 
 
-@pytest.mark.slow
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize(("scheduler", "run_count"), SCHEDULES)
 def test_no_invariant_breaks_and_the_core_progresses(scheduler: str, run_count: int) -> None:
@@ -66,7 +67,6 @@ def test_every_kind_of_fault_takes_effect_and_every_outcome_occurs() -> None:
     assert {"DONE", "NOT_DONE", "UNKNOWN", "UNDECIDED", "REJECTED"} <= set(summary.outcomes)
 
 
-@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace_whatever_the_hash_seed() -> None:
     """Each hash seed needs an interpreter of its own."""
     prints = {
@@ -81,7 +81,6 @@ def test_the_same_seed_gives_the_same_trace_whatever_the_hash_seed() -> None:
     assert len(prints) == 1
 
 
-@pytest.mark.slow
 def test_the_same_seed_gives_the_same_trace_again_in_one_process() -> None:
     def fingerprint(seed: int) -> str:
         return hashlib.sha256("\n".join(run(seed).trace.lines()).encode()).hexdigest()
@@ -89,7 +88,6 @@ def test_the_same_seed_gives_the_same_trace_again_in_one_process() -> None:
     assert [fingerprint(seed) for seed in (1, 2, 3)] == [fingerprint(seed) for seed in (1, 2, 3)]
 
 
-@pytest.mark.slow
 def test_a_plan_can_be_written_and_read() -> None:
     for plan in (draw(12), draw_rounds(12)):
         assert run(plan=json.decode(json.encode(plan), type=Plan)).step_count == run(plan=plan).step_count
@@ -157,7 +155,6 @@ def test_a_healthy_cluster_responds_immediately_and_in_one_order() -> None:
     assert result.recovery_seconds < 0.5
 
 
-@pytest.mark.slow
 def test_a_stopped_campaign_in_one_process_finds_the_same_as_a_whole_one_in_two(tmp_path: Path) -> None:
     """Forty clusters are simulated."""
     whole, halted = Campaign(0, 20), Campaign(0, 20)

@@ -18,6 +18,8 @@ from redpaxos.paxos.storage.records import KnownChosen, Purged, Removed, Repaire
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import PAGE, UPGRADE, ballot, bare, check_all, contents, learned, some_of_each, vote
 
+pytestmark = pytest.mark.slow
+
 SLOTS = [learned(slot, 1 + slot, f"id {slot}") for slot in range(10)]
 TABLES = {"vote": "voted", "learned": "learned"}
 
@@ -219,7 +221,6 @@ def test_an_older_store_refuses_a_damaged_learned_slot(open_store) -> None:
         open_store()
 
 
-@pytest.mark.slow
 def test_a_store_that_is_killed_at_any_statement_of_its_upgrade_opens_intact(
     store_kind: str, quick_path: Path, *, has_rowids: bool
 ) -> None:

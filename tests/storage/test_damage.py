@@ -18,6 +18,8 @@ from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from tests.storage.samples import contents, some_of_each, vote
 
+pytestmark = pytest.mark.slow
+
 NAME = "acceptor.sqlite3"
 DATABASE, LOG, GUARD = NAME, f"{NAME}-wal", f"{NAME}-guard"
 FRAME_BYTES = 4096 + 24
@@ -95,7 +97,6 @@ def test_undamaged_copies_are_accepted(sample: Sample, directory: Path) -> None:
     assert set(sample.closed) == {DATABASE, GUARD}
 
 
-@pytest.mark.slow
 def test_a_flip_in_the_database_is_found_or_harmless(sample: Sample, directory: Path) -> None:
     assert check_flips(sample, directory, sample.closed, DATABASE, range(0, len(sample.closed[DATABASE]), 509)) > 50
 

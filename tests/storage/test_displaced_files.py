@@ -15,6 +15,8 @@ from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.textbook import memory_network
 from tests.storage.samples import contents, some_of_each, vote
 
+pytestmark = pytest.mark.slow
+
 NAME = "acceptor.sqlite3"
 DISPLACED = "was deleted, moved or replaced while the node was running"
 

@@ -28,6 +28,8 @@ from redpaxos.paxos.tombstones import CompactedSlot, Tombstone, encode_compacted
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import ballot, check_all, learned
 
+pytestmark = pytest.mark.slow
+
 SLOT_ID_COUNT = 20
 
 
@@ -246,7 +248,6 @@ def test_a_bucket_with_more_ids_than_its_summary_holds_hides_none(quick_path):
         assert not file.has_any([bytes(4) + b"\xff" * 8])
 
 
-@pytest.mark.slow
 def test_no_flipped_bit_and_no_block_of_an_earlier_file_hides_an_id(quick_path):
     random = Random(1)
     digests = [random.randbytes(12) for _ in range(70)]
@@ -428,7 +429,6 @@ def test_expired_ids_leave_the_disk_and_an_id_that_is_used_again_has_its_latest_
 
 
 @pytest.mark.parametrize("seed", range(5))
-@pytest.mark.slow
 def test_random_reuse_expiry_and_restarts_give_the_same_results_as_a_dictionary(log, path, open_store, seed):
     random, model, slots = Random(seed), {}, []
     revision, horizon = 1, 1

@@ -19,7 +19,7 @@ from tests.storage.writer import VALUE_BYTES
 REPOSITORY = Path(__file__).parents[2]
 StartWriter = Callable[..., "subprocess.Popen[str]"]
 
-pytestmark = pytest.mark.processes
+pytestmark = [pytest.mark.slow, pytest.mark.processes]
 
 
 @pytest.fixture
@@ -83,7 +83,6 @@ def test_a_refused_second_opening_does_not_unlock_the_store(start_writer: StartW
     assert "StoreInUseError" in errors.splitlines()[-1]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("count", [1, 100])
 def test_every_acknowledged_write_survives_the_death_of_the_process(
     start_writer: StartWriter, open_store: OpenStore, count: int
@@ -146,7 +145,6 @@ def test_after_a_failed_sync_nothing_is_acknowledged_any_more(
 
 @pytest.mark.needs("strace")
 @pytest.mark.parametrize("position", range(1, 6))
-@pytest.mark.slow
 def test_a_sync_that_fails_while_a_store_is_opened_is_explained(path: Path, store_kind: str, position: int) -> None:
     script = (
         "import sys\nfrom pathlib import Path\n"

@@ -14,6 +14,8 @@ from redpaxos.paxos.storage.records import Purged, Removed, Repaired, Truncated
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import PAGE, ballot, check_all, contents, learned, some_of_each, vote
 
+pytestmark = pytest.mark.slow
+
 TABLES = ["learned", "slot_ids", "voted"]
 
 

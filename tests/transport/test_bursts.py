@@ -19,7 +19,7 @@ from redpaxos.transport.redis.urls import find_addresses
 from tests.servers import RedisServer, Sentinel
 from tests.transport.tls import tls_proxy, write_certificate
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 
 DEADLINE_SECONDS = 30
 _PUBLISH_NUMBERS = "for number = 1, ARGV[1] do redis.call('PUBLISH', 'bulk', string.format('%090d', number)) end"

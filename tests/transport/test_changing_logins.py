@@ -20,7 +20,7 @@ from tests.processes import has_ended
 from tests.servers import RedisServer
 from tests.transport.inbox import Inbox, publish_until_received, wait_until
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 LONG_SECONDS = 60
 
 

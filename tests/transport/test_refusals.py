@@ -11,7 +11,7 @@ from redpaxos.transport.redis import subscriptions
 from tests.servers import RedisServer
 from tests.transport.inbox import Inbox, publish_until_received, wait_until
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 
 
 @pytest.mark.parametrize(
@@ -157,7 +157,6 @@ def test_a_read_only_replica_is_named_in_one_line(server, connect, caplog):
         assert caplog.text.count(f"127.0.0.1:{replica.port} is a read-only replica") == 1
 
 
-@pytest.mark.slow
 def test_a_server_that_is_out_of_memory_is_named(server, connect, caplog, monkeypatch):
     """Only some releases of Redis refuse SUBSCRIBE then, but all refuse SET with the same words."""
     monkeypatch.setattr(subscriptions, "request", lambda _, key: b"SET %b 1\r\n" % key)

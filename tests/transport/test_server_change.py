@@ -12,7 +12,7 @@ from redpaxos.transport.redis.threaded import ThreadedTransport
 from tests.servers import RedisServer
 from tests.transport.inbox import Inbox, wait_until
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 
 RIGHTS = ("on", ">pw", "allchannels", "-@all", "+publish", "+subscribe", "+client|reply")
 
@@ -73,7 +73,6 @@ def test_a_transport_on_a_former_primary_reconnects_to_the_new_one_and_stays_the
         assert transport.stats().reconnects == 1
 
 
-@pytest.mark.slow
 def test_the_first_transport_to_notice_a_server_change_notifies_the_others(server, connect, monkeypatch, tmp_path):
     """Waits for the periodic check of the server."""
     with RedisServer() as successor:
@@ -130,7 +129,6 @@ def test_a_server_that_refuses_info_and_patterns_is_asked_at_most_once_and_still
         assert transport.stats().reconnects == 0
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_in_file", [False, True])
 def test_a_named_user_asks_for_the_capacity_after_one_rejected_connection(connect, monkeypatch, tmp_path, is_in_file):
     check_often(monkeypatch)
@@ -147,7 +145,6 @@ def test_a_named_user_asks_for_the_capacity_after_one_rejected_connection(connec
         assert admin.info("stats")["rejected_connections"] == 1
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setting", "broken", "fixed", "reason"),
     [("requirepass", "changed", "", "(?i)auth"), ("maxclients", "1", "1000", "maxclients")],

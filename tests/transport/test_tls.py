@@ -16,7 +16,7 @@ from tests.servers import RedisServer, Sentinel, free_port
 from tests.transport.inbox import Inbox, wait_until
 from tests.transport.tls import tls_proxy, write_certificate
 
-pytestmark = pytest.mark.server
+pytestmark = [pytest.mark.slow, pytest.mark.server]
 
 
 @pytest.fixture(scope="module")
