@@ -27,12 +27,13 @@ demo: $(VENV)/.ready-user ## Run a three-node cluster, kill its leader and watch
 	@$(BIN)/redpaxos demo
 
 # `make test TESTS=tests/unit` runs a subset, including its slow tests, without the coverage check.
+# The workers are niced, or the one coverage process would finish up to a minute after them, while a core is idle.
 test: $(VENV)/.ready-dev ## Run the fast tests (under 5 minutes); TESTS=tests/unit runs a subset
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
 	@$(BIN)/python -m pytest --quiet $(FAST) $(COVERAGE) $(COVERING) >$(VENV)/covering.txt 2>&1 & \
-		$(BIN)/python -m pytest --quiet $(FAST) $(BY_FILE) $(COVERING:%=--ignore=%); \
+		nice -n 3 $(BIN)/python -m pytest --quiet $(FAST) $(BY_FILE) $(COVERING:%=--ignore=%); \
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
 
