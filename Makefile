@@ -33,7 +33,7 @@ ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
 	@$(BIN)/python -m pytest --quiet $(FAST) $(COVERAGE) $(COVERING) >$(VENV)/covering.txt 2>&1 & \
-		nice -n 3 $(BIN)/python -m pytest --quiet $(FAST) $(BY_FILE) $(COVERING:%=--ignore=%); \
+		nice -n 4 $(BIN)/python -m pytest --quiet $(FAST) $(BY_FILE) $(COVERING:%=--ignore=%); \
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
 
