@@ -95,13 +95,26 @@ def subscribers(server):
         return client.client_list(_type="pubsub")
 
 
-def test_a_vote_overtakes_a_burst_which_arrives_whole_in_bounded_lists(monkeypatch, server, receive):
-    # The burst then takes hundreds of polls, however few bytes the server has sent before each of them.
-    monkeypatch.setattr(bursts, "PART_COUNT", 200)
-    receiver = receive(server.url)
-    publish_burst(server, 50_000)
+def queue_burst(monkeypatch, server, receiver, count=1000):
+    """Publish a burst and a vote, and poll until the vote has arrived and most of the burst is queued."""
+    monkeypatch.setattr(bursts, "PART_COUNT", 1)
+    publish_burst(server, count)
     server.cli("PUBLISH", "votes", "yes")
-    receiver.poll_until(lambda: len(receiver.payloads) == 50_000 and receiver.votes)
+    with monkeypatch.context() as paused:
+        # Otherwise the polls would empty the queue whenever the server sends more slowly than they deliver.
+        paused.setattr(bursts.BurstQueue, "deliver_parts", lambda _: None)
+        receiver.poll_until(lambda: receiver.votes)
+    assert len(receiver.payloads) < count / 2
+
+
+def test_a_vote_overtakes_a_burst_which_arrives_whole_in_bounded_lists(monkeypatch, server, receive):
+    receiver = receive(server.url)
+    queue_burst(monkeypatch, server, receiver, count=50_000)
+    monkeypatch.setattr(bursts, "PART_COUNT", 200)
+    list_count = len(receiver.list_sizes)
+    receiver.transport.poll(0)
+    assert len(receiver.list_sizes) == list_count + 1
+    receiver.poll_until(lambda: len(receiver.payloads) == 50_000)
     assert receiver.votes[0] < 25_000
     assert receiver.payloads == numbers(50_000)
     assert 100 < max(receiver.list_sizes) < 2 * bursts.PART_COUNT
@@ -186,15 +199,6 @@ def test_a_cut_off_is_reported_and_the_connection_comes_back(server, receive):
     stats = receiver.transport.stats()
     assert (stats.cuts, "client-output-buffer-limit" in stats.loss) == (1, True)
     receiver.expect_burst(server)
-
-
-def queue_burst(monkeypatch, server, receiver):
-    """Publish 1,000 payloads, and poll until all are received but most are not delivered."""
-    monkeypatch.setattr(bursts, "PART_COUNT", 1)
-    publish_burst(server, 1000)
-    server.cli("PUBLISH", "votes", "yes")
-    receiver.poll_until(lambda: receiver.votes)
-    assert len(receiver.payloads) < 500
 
 
 def test_a_single_payload_waits_behind_the_queued_ones(monkeypatch, server, receive):
