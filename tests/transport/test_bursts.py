@@ -5,6 +5,7 @@ import time
 from contextlib import ExitStack
 from ipaddress import ip_address
 from itertools import pairwise
+from types import SimpleNamespace
 
 import pytest
 import redis
@@ -15,6 +16,7 @@ from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.redis import bursts, link, polled
 from redpaxos.transport.redis.fallbacks import PlainParser, SelectPoller, make_parser
 from redpaxos.transport.redis.polled import PolledTransport
+from redpaxos.transport.redis.subscriptions import make_subscription
 from redpaxos.transport.redis.urls import find_addresses
 from tests.servers import RedisServer, Sentinel
 from tests.transport.tls import tls_proxy, write_certificate
@@ -96,12 +98,15 @@ def subscribers(server):
 
 
 def queue_burst(monkeypatch, server, receiver, count=1000):
-    """Publish a burst and a vote, and poll until the vote has arrived and most of the burst is queued."""
+    """Publish a burst and a vote, and poll until the vote has arrived and most of the burst is queued.
+
+    Afterwards, each poll delivers one queued payload.
+    """
     monkeypatch.setattr(bursts, "PART_COUNT", 1)
     publish_burst(server, count)
     server.cli("PUBLISH", "votes", "yes")
     with monkeypatch.context() as paused:
-        # Otherwise the polls would empty the queue whenever the server sends more slowly than they deliver.
+        # Stop the polls from delivering queued payloads, or they would empty the queue whenever the server is slow.
         paused.setattr(bursts.BurstQueue, "deliver_parts", lambda _: None)
         receiver.poll_until(lambda: receiver.votes)
     assert len(receiver.payloads) < count / 2
@@ -111,14 +116,27 @@ def test_a_vote_overtakes_a_burst_which_arrives_whole_in_bounded_lists(monkeypat
     receiver = receive(server.url)
     queue_burst(monkeypatch, server, receiver, count=50_000)
     monkeypatch.setattr(bursts, "PART_COUNT", 200)
-    list_count = len(receiver.list_sizes)
+    receiver.list_sizes.clear()
     receiver.transport.poll(0)
-    assert len(receiver.list_sizes) == list_count + 1
+    assert receiver.list_sizes == [200], "one poll delivers one part"
     receiver.poll_until(lambda: len(receiver.payloads) == 50_000)
-    assert receiver.votes[0] < 25_000
     assert receiver.payloads == numbers(50_000)
-    assert 100 < max(receiver.list_sizes) < 2 * bursts.PART_COUNT
+    assert max(receiver.list_sizes) == 200
     assert len(subscribers(server)) == 1
+
+
+def test_parts_stay_below_twice_the_limit_when_reads_have_uneven_sizes(monkeypatch):
+    monkeypatch.setattr(bursts, "PART_COUNT", 200)
+    parts = []
+    subscriptions = SimpleNamespace(dispatch_many=lambda _server, _subscription, part: parts.append(part))
+    queue = bursts.BurstQueue(subscriptions, make_subscription("bulk"))
+    payloads = numbers(1049)
+    queue.take_from(0, [bursts.Run(payloads[:599])])
+    queue.take_from(0, [bursts.Run(payloads[599:])])
+    while queue.waiting:
+        queue.deliver_parts()
+    assert [len(part) for part in parts] == [200, 200, 399, 200, 50]
+    assert [payload for part in parts for payload in part] == payloads
 
 
 def test_a_proposal_is_delivered_before_the_later_message_that_it_was_chosen(server, receive):
