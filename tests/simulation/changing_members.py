@@ -13,6 +13,7 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.simulation.runs.simulation import run
+from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED
 from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.members import changing_members, replacing
@@ -30,6 +31,10 @@ def changing(seed: int, change: Callable[[Plan, Random], Plan] = replacing) -> P
     if rng.random() < 0.5:
         settings = replace(plan.settings, snapshot_bytes=1, kept_log_bytes=rng.choice((1, 200)))
         changed = replace(changed, settings=settings, limits=without_short_horizon(plan))
+    if any(fault.kind == ROW_FLIPPED for fault in plan.faults):
+        # A damaged vote may stop its node for good while another member is lost. That ends the quorum, so such a run
+        # checks only safety.
+        changed = replace(changed, calm_seconds=0.0)
     return changed
 
 

@@ -8,7 +8,16 @@ from msgspec.structs import replace
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.runs.simulation import run
-from redpaxos.simulation.scenarios.fault_kinds import FAULTS, JOINED, PAGE_LOST, REMOVED, REPLACED, RETURNED
+from redpaxos.simulation.scenarios.fault_kinds import (
+    FAULTS,
+    JOINED,
+    PAGE_LOST,
+    REMOVED,
+    REPLACED,
+    RETURNED,
+    ROW_FLIPPED,
+    STOPPED_BY_DAMAGE,
+)
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.members import changing_members, tolerates_changes
@@ -186,3 +195,17 @@ def test_members_do_not_change_in_a_plan_that_loses_a_page() -> None:
     """The damaged node may stop for good, so losing another member would end the quorum."""
     plan = next(filter(tolerates_changes, map(draw, range(100))))
     assert not tolerates_changes(replace(plan, faults=(Fault(0.5, PAGE_LOST, plan.members[:1]),)))
+
+
+@pytest.mark.slow
+def test_a_cluster_stays_safe_when_damage_stops_a_member_while_another_is_lost() -> None:
+    """Two of three members are then gone, so only the same plan without the damage has to make progress."""
+    plan = changing(529616185, changing_members)
+    result = run(plan=plan)
+    assert result.violation is None, result.report()
+    assert (result.fired[RETURNED], result.fired[STOPPED_BY_DAMAGE]) == (1, 1)
+
+    faults = tuple(fault for fault in plan.faults if fault.kind != ROW_FLIPPED)
+    result = run(plan=replace(plan, faults=faults, calm_seconds=50.0))
+    assert result.violation is None, result.report()
+    assert result.fired[RETURNED] == 3
