@@ -12,8 +12,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.simulation.runs.simulation import run
-from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED
+from redpaxos.simulation.runs.simulation import Result, run
+from redpaxos.simulation.scenarios.fault_kinds import REMOVED, REPLACED, RETURNED, STOPPED_BY_DAMAGE
 from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.members import changing_members, replacing
@@ -31,17 +31,24 @@ def changing(seed: int, change: Callable[[Plan, Random], Plan] = replacing) -> P
     if rng.random() < 0.5:
         settings = replace(plan.settings, snapshot_bytes=1, kept_log_bytes=rng.choice((1, 200)))
         changed = replace(changed, settings=settings, limits=without_short_horizon(plan))
-    if any(fault.kind == ROW_FLIPPED for fault in plan.faults):
-        # A damaged vote may stop its node for good while another member is lost. That ends the quorum, so such a run
-        # checks only safety.
-        changed = replace(changed, calm_seconds=0.0)
     return changed
+
+
+def run_changing(plan: Plan) -> Result:
+    """Run a plan. If the cluster stalls because it has lost two members, run the plan again without requiring progress.
+
+    That happens when damage stops one member for good while a change takes away another.
+    """
+    result = run(plan=plan)
+    has_stalled = result.violation is not None and result.violation.invariant == "progress"
+    has_lost_two = result.fired[STOPPED_BY_DAMAGE] and any(result.fired[kind] for kind in (REPLACED, REMOVED, RETURNED))
+    return run(plan=replace(plan, calm_seconds=0.0)) if has_stalled and has_lost_two else result
 
 
 def try_some(first: int, end: int) -> Ended:
     """Run the seeds from `first` up to `end`."""
     plans = (changing(seed, change) for seed in range(first, end) for change in (replacing, changing_members))
-    results = [run(plan=plan) for plan in plans if plan is not None]
+    results = [run_changing(plan) for plan in plans if plan is not None]
     found = [result.report() for result in results if result.violation is not None]
     return Ended("\n".join([f"{len(results)} clusters, {len(found)} violations", *found]), is_wrong=bool(found))
 

@@ -24,7 +24,7 @@ from redpaxos.simulation.scenarios.targeted.members import changing_members, tol
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.mutations.catalogue.all import BY_NAME
 from tests.mutations.mutant import mutated
-from tests.simulation.changing_members import changing
+from tests.simulation.changing_members import changing, run_changing
 
 NAMES = ("n1", "n2", "n3")
 PUT = encode(Put("k", b"x" * 300))
@@ -201,11 +201,11 @@ def test_members_do_not_change_in_a_plan_that_loses_a_page() -> None:
 def test_a_cluster_stays_safe_when_damage_stops_a_member_while_another_is_lost() -> None:
     """Two of three members are then gone, so only the same plan without the damage has to make progress."""
     plan = changing(529616185, changing_members)
-    result = run(plan=plan)
+    result = run_changing(plan)
     assert result.violation is None, result.report()
     assert (result.fired[RETURNED], result.fired[STOPPED_BY_DAMAGE]) == (1, 1)
 
     faults = tuple(fault for fault in plan.faults if fault.kind != ROW_FLIPPED)
-    result = run(plan=replace(plan, faults=faults, calm_seconds=50.0))
+    result = run(plan=replace(plan, faults=faults))
     assert result.violation is None, result.report()
     assert result.fired[RETURNED] == 3
