@@ -2,6 +2,7 @@
 
 import asyncio
 from collections import deque
+from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import suppress
 from functools import partial
@@ -10,6 +11,21 @@ from typing import Any, Self
 from redpaxos.asyncio.bridge import AsyncWrapper, run_in_greenlet
 from redpaxos.client import producer
 from redpaxos.decisions import Decision
+
+
+class _EntryFuture(asyncio.Future[Decision]):
+    """The future of a value. It notes whether the program waits for it, which always adds a callback."""
+
+    is_awaited = False
+
+    def add_done_callback(self, callback: Callable[[Self], object], /, **options: Any) -> None:
+        self.is_awaited = True
+        super().add_done_callback(callback, **options)
+
+
+def _has_waiter(futures: deque[tuple[Future[Decision], _EntryFuture]]) -> bool:
+    """Return whether the program waits for a pending value. The client's thread calls this, and so needs a copy."""
+    return any(future.is_awaited and not sent.done() and not future.done() for sent, future in futures.copy())
 
 
 class Producer(AsyncWrapper[producer.Producer]):
@@ -26,7 +42,8 @@ class Producer(AsyncWrapper[producer.Producer]):
         super().__init__(wrapped)
         self._send_lock = asyncio.Lock()  # Preserves the order of the tasks that wait for buffer space.
         # The synchronous futures in completion order, each paired with the future returned to the caller.
-        self._futures: deque[tuple[Future[Decision], asyncio.Future[Decision]]] = deque()
+        self._futures: deque[tuple[Future[Decision], _EntryFuture]] = deque()
+        wrapped._queue.has_waiter = partial(_has_waiter, self._futures)  # noqa: SLF001 - the producer that this wraps.
         self._is_waking = False  # Whether the loop was asked to call _copy_outcomes(), and has not done so yet.
 
     @property
@@ -53,13 +70,16 @@ class Producer(AsyncWrapper[producer.Producer]):
             if not self._wrapped._has_room:  # noqa: SLF001 - the producer that this wraps.
                 await run_in_greenlet(self._wrapped._await_room)  # noqa: SLF001
             sent = self._wrapped._enqueue(value)  # noqa: SLF001
-        future: asyncio.Future[Decision] = loop.create_future()
+        future = _EntryFuture(loop=loop)
         self._futures.append((sent, future))
         sent.add_done_callback(partial(self._wake, loop))
         return future
 
     async def flush(self) -> None:
-        """Wait until all values sent so far are appended or have failed, and raise the first error."""
+        """Wait until all values sent so far are appended or have failed, and raise the first error.
+
+        As in the synchronous producer, the futures of resent, trimmed values may still wait for their comparison.
+        """
         try:
             await run_in_greenlet(self._wrapped.flush)
         finally:

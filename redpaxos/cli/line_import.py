@@ -260,7 +260,7 @@ def _failure(error: RedpaxosError, lines: tuple[int, int], import_id: str, where
         advice = "restore the file to resume, or choose another --id to import all of its lines"
         return f"{problem} with id {import_id}; nothing was appended: {advice}"
     if isinstance(error, UnverifiedError):
-        advice = "give the whole input without pauses, or import the missing lines with another --id"
+        advice = "give the whole input, or import the missing lines with another --id"
         return (
             f"it is unknown what was imported from line {line} on, so nothing was appended ({error.problem}): {advice}"
         )

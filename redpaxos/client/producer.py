@@ -4,6 +4,7 @@ from concurrent.futures import Future
 from contextlib import suppress
 from copy import copy
 from datetime import timedelta
+from functools import partial
 from typing import Any, Self
 from weakref import finalize
 
@@ -39,9 +40,10 @@ class Producer(Described):
     - If it is left open, closing the client or exiting the process waits for its values, up to the client's timeout.
       A failure that send(), flush() or close() has not raised is then logged.
     - A future succeeds only if its value is in the log. If an earlier producer with this id has appended the value, and
-      it is trimmed, one digest may cover many values. Their futures wait until all of them are sent. They fail with
-      OutcomeUnknownError if the producer is flushed first, or gets no value within its timeout. If the value is older
-      than `duplicate_window_days` too, its `revision` and `version` may be 0.
+      it is trimmed, one digest may cover many values. Their futures wait until all of them are sent, even after a
+      flush(). They fail with OutcomeUnknownError if the producer is closed first, or if it gets no value within its
+      timeout while one of them is awaited or has a callback. If the value is older than `duplicate_window_days` too,
+      its `revision` and `version` may be 0.
     - A resent value whose entry is trimmed must have exactly the same JSON text. The entry of a resent value has
       `is_repeat`.
     - The cluster keeps the progress of an id in the key `ids/producer/#/ID`, of at most about 3 KB. The key lasts
@@ -145,10 +147,17 @@ class Producer(Described):
         return future
 
     def flush(self) -> None:
-        """Wait until all values sent so far are appended or have failed, and raise the first error."""
+        """Wait until all values sent so far are appended or have failed, and raise the first error.
+
+        It does not wait for the comparison of resent, trimmed values whose digest also covers values that are not sent
+        yet. If one of them differs, its future and a later call raise IdUsedError, and nothing more is appended.
+        """
+        self._flush(is_closing=False)
+
+    def _flush(self, *, is_closing: bool) -> None:
         self._thread.check_process()
         flushed: Reply[None] = Reply()
-        self._thread.post(self._queue.notify_flushed, flushed, reply=flushed)
+        self._thread.post(partial(self._queue.notify_flushed, is_closing=is_closing), flushed, reply=flushed)
         with suppress(NotDoneError):  # The client has shut down, and has already completed every future.
             self._thread.result_of(flushed)
         self._raise_failure()
@@ -160,7 +169,7 @@ class Producer(Described):
         self._is_closed = True
         try:
             try:
-                self.flush()
+                self._flush(is_closing=True)
             except Exception:
                 self._release_id()
                 raise

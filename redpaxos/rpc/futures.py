@@ -140,6 +140,9 @@ class Reply(Generic[T]):
         """Return whether there is a result or an error."""
         return bool(self.outcomes)
 
+    def _is_awaited(self) -> bool:
+        return bool(self.wakers)
+
     def finish(self, result: T | None = None, error: BaseException | None = None) -> bool:
         """Set the result or the error, and wake all waiters. Returns False if the reply was already done."""
         outcome = result, error
@@ -200,6 +203,9 @@ class InterruptibleFuture(Reply[T], Future[T]):
             raise TimeoutError
         return self.outcomes[0][1]
 
+    def _is_awaited(self) -> bool:
+        return bool(self.wakers or self._waiters or self._done_callbacks)
+
     def set_result(self, result: T) -> None:
         if not self.finish(result):
             raise InvalidStateError(f"{self!r} is already done")
@@ -228,6 +234,11 @@ class InterruptibleFuture(Reply[T], Future[T]):
         except BaseException as failure:  # Future propagates SystemExit, which would leave the client's work half done.
             log_failure(failure)
         return True
+
+
+def is_awaited(reply: Reply[Any]) -> bool:
+    """Return whether a thread, a task or a callback waits for this unfinished reply."""
+    return reply._is_awaited()  # noqa: SLF001 - private, because programs receive these futures.
 
 
 def can_wait() -> bool:

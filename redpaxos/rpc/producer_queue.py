@@ -10,13 +10,14 @@ an earlier one thus resumes where that one stopped, even if one of its batches i
 Values that the id's record (producer_record.py) counts as appended are never sent. They are matched against their
 entries, or against a checkpoint if their batch's id has expired. If one digest covers several values, those values are
 *held* until the last of them arrives, because a future may succeed only once its value is known to be in the log.
+Nothing has to be appended for held values, so a flush does not wait for the rest of their group.
 """
 
 import logging
 import math
 from collections import deque
+from collections.abc import Callable
 from copy import copy
-from functools import partial
 from itertools import chain, islice
 from typing import NamedTuple
 
@@ -28,8 +29,9 @@ from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.batch import NO_DIGEST, trimmed_value, trimmed_values
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry, Part
 from redpaxos.rpc.commands import feature_of, is_same_json, to_decision
+from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.engine import Engine
-from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.futures import Reply, is_awaited
 from redpaxos.rpc.producer_record import (
     START,
     Checkpoint,
@@ -53,8 +55,17 @@ class _Value(NamedTuple):
     future: Reply[Decision]
 
 
+class _Flush(NamedTuple):
+    last: Reply[Decision]  # The future of the last value that was sent before the flush.
+    reply: Reply[None]
+    is_closing: bool  # Whether held values need an outcome too.
+
+
 class ProducerQueue:
-    """The pending values of one producer. Other threads may only read its public attributes, and set `is_reported`."""
+    """The pending values of one producer.
+
+    Other threads may only read its public attributes, and set `is_reported` and `has_waiter`.
+    """
 
     def __init__(
         self,
@@ -72,6 +83,8 @@ class ProducerQueue:
         self.error: Exception | None = None  # The error of the first value that failed.
         self.is_reported = False  # Whether that error was raised to the program, or logged.
         self.progress: Reply[None] = Reply()  # Finished and replaced whenever values leave the queue.
+        # Tells whether the program waits for a held value, if the program has other futures than those given to add().
+        self.has_waiter: Callable[[], bool] | None = None
         self._engine = engine
         self._loop = engine.loop
         self._id = producer_id
@@ -88,7 +101,7 @@ class ProducerQueue:
         self._offered_count = 0  # How many leading values get the error if the current step fails.
         self._unknown_count = 0  # How many leading values were sent without an answer.
         self._is_repeat = False  # Whether an earlier producer has appended the batch that is being matched.
-        self._flushed: Reply[Decision] | None = None  # The future of the last value that a flush waits for.
+        self._flushes: list[_Flush] = []
         self._wakeup: Reply[None] | None = None  # Set while the task waits for a value.
         self._task: Reply[None] | None = None
         self.has_values = False
@@ -127,11 +140,13 @@ class ProducerQueue:
         elif self._wakeup is not None:
             self._wakeup.finish()
 
-    def notify_flushed(self, flushed: Reply[None]) -> None:
-        """Finish the reply once all currently queued values have an outcome, and their callbacks have run."""
+    def notify_flushed(self, flushed: Reply[None], *, is_closing: bool = False) -> None:
+        """Finish the reply once all currently queued values have an outcome, and their callbacks have run.
+
+        Held values whose group is incomplete stay held, unless the producer is closing, which makes them fail.
+        """
         if pending := self.values or self._held:
-            self._flushed = pending[-1].future
-            self._flushed.wakers[partial(self._loop.soon, flushed.finish)] = None
+            self._flushes.append(_Flush(pending[-1].future, flushed, is_closing))
             if self._wakeup is not None:
                 self._wakeup.finish()
         else:
@@ -140,7 +155,7 @@ class ProducerQueue:
     async def settle(self, deadline: float, *, is_final: bool = False) -> None:
         """Wait for the queued values, log a failure that the program has not seen, and write the record."""
         flushed: Reply[None] = Reply()
-        self.notify_flushed(flushed)
+        self.notify_flushed(flushed, is_closing=True)
         is_flushed = await self._loop.wait(flushed, deadline)
         if not is_flushed:
             self._engine.producers.pop(self.settle, None)  # A process that exits waits only once.
@@ -349,9 +364,13 @@ class ProducerQueue:
         # Without a timeout, a program that waits for a held value's future would otherwise hang silently.
         warn_at = self._loop.now + _HELD_WARNING_SECONDS if self._held else math.inf
         while not self.values:
-            is_flushing = self._flushed is not None and not self._flushed.done()
-            if self._held and (is_flushing or self._is_abandoned or self._loop.now >= deadline):
-                cause = "was flushed or closed" if self._loop.now < deadline else f"got no value for {timeout} s"
+            self._finish_flushes()
+            # A slow source may pause for any time. A program that waits for a held value would wait forever.
+            if self._loop.now >= deadline and not self._is_held_value_awaited():
+                deadline = self._loop.now + max(timeout, PAUSE_SECONDS)
+            is_closing = self._is_abandoned or any(flush.is_closing for flush in self._flushes)
+            if self._held and (is_closing or self._loop.now >= deadline):
+                cause = "was closed" if is_closing else f"got no value for {timeout} s"
                 raise self._unverified(end_count, f"they share one digest, and the producer {cause} before the last")
             if self._loop.now >= warn_at:
                 warn_at = math.inf
@@ -360,6 +379,9 @@ class ProducerQueue:
             self._wakeup = Reply()
             await self._loop.wait(self._wakeup, min(deadline, warn_at))
             self._wakeup = None
+
+    def _is_held_value_awaited(self) -> bool:
+        return self.has_waiter() if self.has_waiter else any(is_awaited(value.future) for value in self._held)
 
     def _confirm(self, value: _Value, entry: Entry) -> None:
         self._committed_count += 1
@@ -407,9 +429,8 @@ class ProducerQueue:
         self.values = deque()
         self.size_bytes = 0
         self._record.stop()
-        if not failed:
-            return  # The client was closed while the task waited for a value.
-        self.error = error
+        if failed:  # Otherwise the client was closed while the task waited for a value.
+            self.error = error
         for index, value in enumerate(failed):
             # Each future has its own exception, because raising one adds to its traceback.
             value.future.finish(error=copy(error) if index < self._offered_count else self._skipped())
@@ -422,3 +443,14 @@ class ProducerQueue:
         progress = self.progress
         self.progress = Reply()
         progress.finish()
+        self._finish_flushes()
+
+    def _finish_flushes(self) -> None:
+        """Finish the flushes whose values have an outcome, or are held for values that the program has yet to send."""
+        flushes = self._flushes
+        self._flushes = []
+        for flush in flushes:
+            if flush.last.done() or not (self.values or flush.is_closing):
+                self._loop.soon(flush.reply.finish)
+            else:
+                self._flushes.append(flush)

@@ -1,9 +1,11 @@
 """A producer id resumes exactly for as long as it is in use, and appends nothing if it cannot tell how far it got."""
 
 import asyncio
-from collections.abc import Iterator
-from concurrent.futures import wait
+from collections.abc import Iterable, Iterator
+from concurrent.futures import Future, wait
+from contextlib import suppress
 from itertools import islice
+from threading import Event
 
 import pytest
 
@@ -127,6 +129,90 @@ def test_a_program_that_waits_at_the_same_values_in_each_run_resumes_after_a_tri
     run(21)
     client.trim(client.end_revision())
     assert run(28) == list(range(1, 29))
+
+
+@pytest.fixture
+def trimmed(client: Client) -> Client:
+    """A client whose log had the values 0 to 9 of producer "p", in one batch."""
+    client.propose_many(list(range(10)), id="p#1")
+    client.trim(11)
+
+    def is_purged() -> bool:
+        with suppress(OutcomeUnknownError):
+            send_all(client, range(2), id="p")
+            return False
+        return True
+
+    eventually(is_purged, 60)
+    return client
+
+
+def send_and_flush_each(client: Client, values: Iterable[object]) -> None:
+    with client.producer(id="p") as producer:
+        for value in values:
+            producer.send(value)
+            producer.flush()
+
+
+def send_and_flush_each_in_a_task(client: Client, values: Iterable[object]) -> None:
+    async def main() -> None:
+        async with redpaxos.asyncio.Client(client).producer(id="p") as producer:
+            for value in values:
+                await producer.send(value)
+                await producer.flush()
+
+    asyncio.run(main())
+
+
+@pytest.mark.parametrize("send", [send_and_flush_each, send_and_flush_each_in_a_task])
+def test_a_producer_that_flushes_among_trimmed_values_resumes_only_if_they_are_equal(trimmed: Client, send) -> None:
+    with pytest.raises(IdUsedError):
+        send(trimmed, [0, 1, "changed", *range(3, 12)])
+    with pytest.raises(OutcomeUnknownError, match="was closed"):
+        send(trimmed, [0, 1, "changed"])
+    assert trimmed.end_revision() == 11
+    send(trimmed, range(12))
+    assert [entry.value for entry in trimmed.log(None)] == [10, 11]
+
+
+def test_a_producer_flushes_among_values_whose_ids_have_expired(forgetful: Client) -> None:
+    forgetful.propose_many(list(range(10)), id="p#1")
+    assert position(forgetful) == 10
+    await_expiry(forgetful, "p#1")
+    send_and_flush_each(forgetful, range(12))
+    assert [entry.value for entry in forgetful.log(None)] == [10, 11]
+
+
+def wait_for_callback(future: Future) -> None:
+    called = Event()
+    future.add_done_callback(lambda _: called.set())
+    called.wait(60)
+
+
+@pytest.mark.parametrize("block", [lambda one: one.exception(60), lambda one: wait([one], 60), wait_for_callback])
+def test_waiting_for_a_value_that_cannot_be_compared_yet_fails_instead_of_hanging(trimmed: Client, block) -> None:
+    producer = trimmed.producer(id="p", timeout=2)
+    producer.send(0)
+    future = producer.send(1)
+    producer.flush()
+    block(future)
+    with pytest.raises(OutcomeUnknownError, match="got no value"):
+        future.result(0)
+
+
+def test_a_task_may_pause_among_trimmed_values_unless_it_awaits_one(trimmed: Client, monkeypatch, caplog) -> None:
+    monkeypatch.setattr("redpaxos.rpc.producer_queue._HELD_WARNING_SECONDS", 2.5)
+
+    async def main() -> None:
+        producer = redpaxos.asyncio.Client(trimmed).producer(id="p", timeout=2)
+        await producer.send(0)
+        future = await producer.send(1)
+        await asyncio.to_thread(eventually, lambda: "needs its values" in caplog.text, 60)
+        assert not future.done()
+        with pytest.raises(OutcomeUnknownError, match="got no value"):
+            await asyncio.wait_for(future, 60)
+
+    asyncio.run(main())
 
 
 def test_the_record_lasts_for_the_window_and_every_use_renews_it(client: Client) -> None:

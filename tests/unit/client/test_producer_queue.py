@@ -132,15 +132,16 @@ def test_a_resumed_producer_compares_its_values_with_a_trimmed_batch_of_another_
     assert sender.errors() == [type(None), error, error]
 
 
-@pytest.mark.parametrize("is_flushed", [True, False])
-def test_values_that_end_inside_a_trimmed_batch_are_not_confirmed(is_flushed):
+@pytest.mark.parametrize("is_closed", [True, False])
+def test_values_that_end_inside_a_trimmed_batch_are_not_confirmed(is_closed):
     sender = Sender()
     sender.send(b"1", b"2")
     sender.commit(*sender.batches(), *map(trimmed_value, trimmed_values((b"1", b"2", b"3"))))
     assert not sender.futures[1].done()
-    if is_flushed:
-        sender.run_pass(partial(sender.queue.notify_flushed, Reply()))
+    if is_closed:
+        sender.run_pass(partial(sender.queue.notify_flushed, Reply(), is_closing=True))
     else:
+        sender.futures[1].wakers[lambda: None] = None
         sender.wait(TIMEOUT)
     assert sender.errors() == [type(None), UnverifiedError]
 
@@ -153,3 +154,32 @@ def test_a_producer_without_a_timeout_says_once_why_its_futures_wait(caplog):
     assert caplog.text.count("needs its values up to number 3") == 1
     sender.send(b"3")
     assert sender.errors() == [type(None)] * 3
+
+
+@pytest.mark.parametrize(("middle", "error"), [(b"2", type(None)), (b"0", IdUsedError)])
+def test_flushes_and_pauses_inside_a_trimmed_batch_leave_the_comparison_pending(middle, error):
+    sender = Sender()
+    early, late = Reply(), Reply()
+    sender.send(b"1", middle)
+    sender.run_pass(partial(sender.queue.notify_flushed, early))
+    assert not early.done()
+    sender.commit(*sender.batches(), *map(trimmed_value, trimmed_values((b"1", b"2", b"3"))))
+    sender.run_pass(partial(sender.queue.notify_flushed, late))
+    assert (early.done(), late.done()) == (True, True)
+    sender.wait(3 * TIMEOUT)
+    assert not sender.futures[1].done()
+    sender.send(b"3")
+    assert sender.errors() == [type(None), error, error]
+
+
+def test_a_flush_waits_for_the_batches_after_the_one_in_flight():
+    sender = Sender()
+    flushed = Reply()
+    sender.send(b"1")
+    sender.send(b"2")
+    sender.run_pass(partial(sender.queue.notify_flushed, flushed))
+    sender.commit(*sender.batches(), b"1")
+    assert not flushed.done()
+    sender.send(b"3")
+    sender.commit(*sender.batches(), b"2")
+    assert flushed.done()
