@@ -20,6 +20,8 @@ class Usage(NamedTuple):
     state_bytes: int
     quota_bytes: int
     is_rejecting: bool = False
+    record_bytes: int = 0
+    record_limit_bytes: int = 0
 
     @property
     def is_full(self) -> bool:
@@ -58,12 +60,30 @@ class Usage(NamedTuple):
             return ""
         return f"{self.line}, beyond which writes are rejected: {_ADVICE}"
 
+    @property
+    def record_warning(self) -> str:
+        """Advice for the operator, or an empty string while there is enough space for hidden records."""
+        if not self.record_limit_bytes or 100 * self.record_bytes < _WARNING_PERCENT * self.record_limit_bytes:
+            return ""
+        return (
+            f"hidden records use {size_text(self.record_bytes)} of their {size_text(self.record_limit_bytes)}, "
+            "beyond which new producer ids get no record: use fewer ids, or set a higher quota than that with "
+            "`redpaxos quota set SIZE`"
+        )
+
 
 def usage_in(reports: Iterable[Report]) -> Usage | None:
     """Return the usage of the node with the most learned slots, or None if no node reports its usage."""
     for report in sorted(reports, key=lambda report: (report.slots or 0, report.leads), reverse=True):
         if report.state_bytes is not None:
-            return Usage(report.node, report.state_bytes, report.quota_bytes or 0, report.quota_rejecting)
+            return Usage(
+                report.node,
+                report.state_bytes,
+                report.quota_bytes or 0,
+                report.quota_rejecting,
+                report.record_bytes,
+                report.record_limit_bytes,
+            )
     return None
 
 

@@ -53,6 +53,9 @@ class Producer(Described):
     - That key is part of every backup, and is written even if the quota is used up. It is valid only with its own log,
       so listings, watches and prefix deletions include it only if you ask for its prefix. A producer without an `id`
       gets such a key only if it stays open for an hour, or for a tenth of the window if that is shorter.
+    - Once the upgrade to 0.9 is finalized, these keys use none of the quota. Their total size may reach the quota,
+      or 64 MiB if that is more. Beyond that, a producer with a new id logs a warning, appends its values, and gets its
+      key when there is room. Until then, its id is remembered only for the window after its first value.
     - If an earlier producer was killed and the ids of its last batches may have expired, nothing is appended, and the
       producer raises OutcomeUnknownError. That can happen after `duplicate_window_days` was shortened.
     """

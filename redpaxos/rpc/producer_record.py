@@ -42,6 +42,7 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_result,
     encode,
 )
+from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.messages.log import LogStart
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.releases import APPEND_RELEASE, RECORD_RELEASE
@@ -131,6 +132,7 @@ class ProducerRecord:
         self._is_generated = is_generated
         self._is_loaded = False
         self._is_writable = True
+        self._has_warned = False
         self._is_stopped = False
         self._window_seconds = _DEFAULT_WINDOW_SECONDS
         self._value_bytes = Settings().value_bytes
@@ -437,8 +439,13 @@ class ProducerRecord:
 
     def _note_outcome(self, reply: Reply[object]) -> None:
         error = reply.outcomes[0][1]
-        if isinstance(error, RejectedError) and self._is_writable:
+        if not isinstance(error, RejectedError):
+            return
+        # At the record limit, a later write succeeds once other records have expired or the quota was raised.
+        if not str(error).startswith(NO_ROOM):
             self._is_writable = False
+        if not self._has_warned:
+            self._has_warned = True
             log.warning(
                 "the record of producer id %r cannot be written, so resuming it is safe only for "
                 "duplicate_window_days after its first value: %s",

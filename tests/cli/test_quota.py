@@ -195,6 +195,14 @@ def test_the_node_that_has_learned_the_most_warns_from_80_percent(state_bytes, q
     assert [warning[:2] for warning in warnings] == [("n2", "quota_near")] * is_warned
 
 
+@pytest.mark.parametrize(
+    ("size", "limit", "is_warned"), [(7999, 10_000, False), (8000, 10_000, True), (5000, 0, False)]
+)
+def test_records_have_a_warning_of_their_own(size, limit, is_warned):
+    report = answer("n1", state_bytes=0, quota_bytes=limit, record_bytes=size, record_limit_bytes=limit)
+    assert [warning.kind for warning in Health([report]).early_warnings()] == ["record_limit_near"] * is_warned
+
+
 @pytest.mark.server
 @pytest.mark.slow
 @pytest.mark.parametrize(("days", "count"), [(0, 0), (0.0001, 1), (1 / 24, 0)])

@@ -269,6 +269,20 @@ def test_a_full_cluster_keeps_records(client: Client) -> None:
     assert client.kv.get(KEY) is not None
 
 
+def test_at_the_record_limit_a_producer_warns_and_gets_its_record_later(client: Client, monkeypatch, caplog) -> None:
+    monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
+    client.kv.call(SetQuota(450), 10)
+    send_all(client, [0], id="other")
+    with client.producer(id="p") as producer:
+        producer.send(1).result()
+        eventually(lambda: "for hidden records, which is 450 bytes" in caplog.text)
+        assert client.kv.get(KEY) is None
+        client.kv.put("own", "key")
+        client.kv.call(SetQuota(1000), 10)
+    assert client.kv.get(KEY) is not None
+    assert values_in(client) == [0, 1]
+
+
 def test_a_damaged_record_stops_the_producer(client: Client) -> None:
     client.kv.put(KEY, "something else")
     with pytest.raises(RejectedError, match="is not a producer's record"):

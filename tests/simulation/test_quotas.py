@@ -32,3 +32,20 @@ def test_writes_that_a_quota_rejects_break_no_promise(monkeypatch):
 def test_the_simulator_finds_puts_that_exceed_the_quota():
     with mutated(BY_NAME["puts that are executed together pass the quota"]):
         assert any(result.violation for result in results_with_quotas(60))
+
+
+@pytest.mark.slow
+def test_records_that_their_limit_rejects_break_no_promise(monkeypatch):
+    monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 300)
+    decisions = []
+    admits = Quota.admits_records
+    monkeypatch.setattr(Quota, "admits_records", lambda *given: decisions.append(admits(*given)) or decisions[-1])
+    for result in results_with_quotas(20):
+        assert result.violation is None, result.report()
+    assert not all(decisions)
+
+
+@pytest.mark.slow
+def test_the_simulator_finds_records_that_use_the_quota():
+    with mutated(BY_NAME["records use the quota of the program's keys"]):
+        assert any(result.violation for result in results_with_quotas(60))

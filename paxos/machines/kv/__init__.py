@@ -4,7 +4,7 @@ store           executes commands and answers queries
 messages        the commands, queries and results
 traits          each command's release gate, size and other properties that clients need
 conditions      evaluates the conditions of a transaction
-quota           limits the size of the state, and rejects writes that exceed the limit
+quota           limits the size of the state and of the hidden records, and rejects writes that exceed a limit
 usage           counts keys and bytes by prefix
 items           each key's item and each session's keys; frees the memory of large deletions incrementally
 keys            the sorted index of all keys

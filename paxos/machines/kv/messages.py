@@ -236,7 +236,7 @@ class Transaction(Struct, frozen=True, array_like=True, tag=6, forbid_unknown_fi
 class ExemptTransaction(Transaction, frozen=True, tag=17):
     """A transaction that the quota never rejects. Schedulers use it to record their runs.
 
-    The keys that it writes still count against the quota.
+    The keys that it writes still count against the quota. A new hidden record must fit the record limit (quota.py).
     """
 
 

@@ -165,12 +165,12 @@ def load_keys(keys: Iterable[SavedKey], items: Items, lifetimes: Lifetimes) -> N
     for key in keys:
         if (previous := items.by_key.get(key.key)) is not None:
             items.by_key[key.key] = replace(previous, value=previous.value + key.value)
-            items.used_bytes += len(key.value)
+            items.count_growth(key.key, len(key.value))
             items.freed_checksum += checksum_of((previous,))
             items.written_checksum += checksum_of((items.by_key[key.key],))
             continue
         items.keys.add(key.key)
-        items.used_bytes += counted_bytes(key.key, key.value)
+        items.count_growth(key.key, counted_bytes(key.key, key.value))
         # A key that exists has at least version 1, since 0 stands for a missing key.
         items.by_key[key.key] = Item(key.key, key.value, key.revision, key.created, max(1, key.version))
         items.written_checksum += checksum_of((items.by_key[key.key],))

@@ -52,13 +52,19 @@ def quota() -> None:
 def show(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Print the size of the cluster's state, and its quota.
 
-    With -o json, prints the fields cluster, state_bytes and quota_bytes.
+    With -o json, prints the fields cluster, state_bytes, quota_bytes and record_bytes. The last is the size of the
+    hidden records of producers, which have a limit of their own.
     """
     with cluster.connect() as client:
         # This read returns once the leader has executed every committed write.
         client.kv.ls(limit=0, timeout=timeout)
         usage = _usage(client, timeout)
-    record = {"cluster": cluster.name, "state_bytes": usage.state_bytes, "quota_bytes": usage.quota_bytes}
+    record = {
+        "cluster": cluster.name,
+        "state_bytes": usage.state_bytes,
+        "quota_bytes": usage.quota_bytes,
+        "record_bytes": usage.record_bytes,
+    }
     print_result(record, usage.line, as_json=as_json)
 
 
@@ -93,7 +99,7 @@ def _change(cluster: Cluster, quota_bytes: int, timeout: float, *, as_json: bool
         client.kv.call(SetQuota(quota_bytes), timeout)
         try:
             usage = _usage(client, timeout)
-            warning = usage.full_warning or usage.warning
+            warning = usage.full_warning or usage.warning or usage.record_warning
         except RedpaxosError:
             warning = ""  # The quota is set, so the command must not fail.
     if warning:

@@ -17,6 +17,7 @@ reference_replica  the sessions, ephemeral keys and state machines that every re
 recorded_request   one client request and its result
 histories          builds histories for the linearizability checker
 machine_histories  compares the results of state machines with the log
+quota_model        checks which puts the quota and the record limit reject
 
 The *facts* are the ground truth: the disk writes that invariants.py has observed. The *reference replica* is the
 checkers' own execution of the chosen log. A disk's *key* is its store id, with a suffix for each copy.

@@ -25,6 +25,7 @@ from redpaxos.simulation.checkers.machine_histories import (
     wrong_execution,
     wrong_revision,
 )
+from redpaxos.simulation.checkers.quota_model import wrong_admission
 from redpaxos.simulation.checkers.recorded_request import Inconsistency, RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import Machines
 from redpaxos.simulation.linearizability.check import Inconclusive, NotLinearizable, check
@@ -52,6 +53,7 @@ def judge(observed: list[RecordedRequest], log: Group, machines: Machines) -> In
         wrong_revision(observed)
         or wrong_execution(observed, log.reference)
         or unexplained_answer(observed, log, machines)
+        or wrong_admission(log, machines)
     )
 
 

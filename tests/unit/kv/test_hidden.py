@@ -82,7 +82,7 @@ def test_a_spared_ephemeral_key_still_ends_with_its_session():
 
 
 def test_the_quota_does_not_count_spared_records_as_freed():
-    store = store_with(["a", *RECORDS])
+    store = store_with(["a", *RECORDS], release=8)
     execute(store, SetQuota(sum(counted_bytes(key, b"value") for key in ["a", *RECORDS])))
     for value, is_rejected in ((b"longer", True), (b"other", False)):
         result = execute(store, Transaction((), (Delete("", prefix=True), Put("b", value)), ()))
@@ -96,7 +96,7 @@ def test_commands_before_the_upgrade_include_such_keys_because_an_older_replica_
 
 
 def test_a_record_that_a_transaction_writes_before_a_deletion_needs_room():
-    store = store_with([])
+    store = store_with([], release=8)
     execute(store, SetQuota(1000))
     writes = (Put(RECORDS[1], bytes(1000)), Delete("", prefix=True))
     assert isinstance(execute(store, Transaction((), writes, ())), Malformed)
