@@ -9,7 +9,7 @@ from tests.release_4.hotel import OPTIONS, Hotel
 from tests.releases import wheel_of
 from tests.stores import unpack
 
-pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", [4, 5, 6, 7])]
+pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", [4, 5, 6, 7, 8])]
 
 
 def require_whole(client):
