@@ -4,14 +4,15 @@ The site's pages are reStructuredText, which conf.py writes to docs/reference/. 
 docs/reference.md are committed: `python -m docs.drawing.reference` updates them.
 """
 
+import ast
 import inspect
 import re
 from collections.abc import Iterable, Iterator
+from itertools import pairwise
 from pathlib import Path
 from textwrap import dedent, indent
 
 import click
-from sphinx.pycode import ModuleAnalyzer
 
 from docs.drawing.public_api import API_PAGES, Page
 from redpaxos.admin.report import NodeStatus, Report, Server
@@ -50,8 +51,13 @@ def pages() -> dict[str, str]:
 
 def field_docs(kind: type) -> dict[str, str]:
     """Return the docstring of each field of a class, or an empty string if it has none."""
-    docs = ModuleAnalyzer.for_module(kind.__module__).find_attr_docs()
-    return {name: " ".join(docs.get((kind.__name__, name), ())).strip() for name in inspect.get_annotations(kind)}
+    docs = dict.fromkeys(inspect.get_annotations(kind), "")
+    (definition,) = ast.parse(inspect.getsource(kind)).body
+    for statements in pairwise(definition.body):
+        match statements:
+            case ast.AnnAssign(ast.Name(name)), ast.Expr(ast.Constant(str(text))):
+                docs[name] = inspect.cleandoc(text).replace("\n", " ").strip()
+    return docs
 
 
 def _command_rows(group: click.Group, prefix: str = "") -> Iterator[tuple[str, ...]]:

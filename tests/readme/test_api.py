@@ -10,8 +10,6 @@ import subprocess
 import sys
 
 import pytest
-from docutils import nodes
-from docutils.core import publish_doctree
 
 import redpaxos
 from tests.readme.api import REFERENCE
@@ -40,7 +38,13 @@ DOCSTRINGS = {inspect.cleandoc(member.__doc__): path for path, member in reverse
 
 def rendered(docstring):
     """Return the tree of a docstring, with a message in it for each fault."""
+    from docutils.core import publish_doctree  # `make test` collects this file without installing docutils.
+
     return publish_doctree(docstring, settings_overrides={"report_level": 2, "halt_level": 5, "warning_stream": False})
+
+
+def nodes_in(tree, *kinds):
+    return tree.findall(lambda node: node.tagname in kinds)
 
 
 @pytest.fixture(scope="module")
@@ -50,9 +54,7 @@ def trees():
 
 def examples(tree):
     """Return the doctests of a docstring, and the code after each `::`."""
-    return [
-        node.astext() for node in tree.findall(lambda node: isinstance(node, nodes.doctest_block | nodes.literal_block))
-    ]
+    return [node.astext() for node in nodes_in(tree, "doctest_block", "literal_block")]
 
 
 def test_the_reference_has_all_that_the_package_offers_to_users():
@@ -72,7 +74,7 @@ def test_every_name_and_method_has_a_docstring():
 
 def test_every_docstring_can_be_rendered(trees):
     faults = {
-        DOCSTRINGS[text]: node.astext() for text, tree in trees.items() for node in tree.findall(nodes.system_message)
+        DOCSTRINGS[text]: node.astext() for text, tree in trees.items() for node in nodes_in(tree, "system_message")
     }
     assert faults == {}
 
@@ -92,7 +94,7 @@ def test_every_name_has_an_example_or_stands_in_one_of_its_module(trees):
 
 def test_every_example_that_is_not_run_is_python(trees):
     for text, tree in trees.items():
-        for node in tree.findall(nodes.literal_block):
+        for node in nodes_in(tree, "literal_block"):
             if "+-" not in node.astext():  # A tree of errors.
                 ast.parse(node.astext(), DOCSTRINGS[text])
 
