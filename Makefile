@@ -15,20 +15,27 @@ WORKERS ?= 5
 BY_FILE := -n $(WORKERS) --dist loadfile --no-loadscope-reorder
 # Cached bytecode saves a third of a second in each of the hundreds of processes that the tests start.
 unexport PYTHONDONTWRITEBYTECODE
-PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet install
+# Do not compile: most of the installed modules are never imported.
+PIP_INSTALL := -m pip --disable-pip-version-check --quiet install --no-compile
+PIP := $(BIN)/python $(PIP_INSTALL) --constraint constraints.txt
+# An isolated build would ignore the constraints, and take the newest build backend.
+INSTALL := $(PIP) hatchling && $(PIP) --no-build-isolation --editable
+# The slow tests of a subset may need any tool. An environment that has all tools needs no second installation.
+READY_TO_TEST := $(VENV)/.ready-$(if $(TESTS)$(wildcard $(VENV)/.ready-dev),dev,test)
+OLDEST_TOOLS := cryptography hypothesis pytest-timeout pytest-xdist valkey
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test slow check lint equipped oldest newest site prove mutate bench bench-peers up replace down clean
+.PHONY: help demo test slow check lint equipped oldest newest constraints site prove mutate bench bench-peers up replace down clean
 
 help: ## Show this list
-	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-11s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 demo: $(VENV)/.ready-user ## Run a three-node cluster, kill its leader and watch it recover
 	@$(BIN)/redpaxos demo
 
 # `make test TESTS=tests/unit` runs a subset, including its slow tests, without the coverage check.
 # The workers are niced, or the one coverage process would finish up to a minute after them, while a core is idle.
-test: $(VENV)/.ready-dev ## Run the fast tests (under 5 minutes); TESTS=tests/unit runs a subset
+test: $(READY_TO_TEST) ## Run the fast tests (under 5 minutes); TESTS=tests/unit runs a subset
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
@@ -66,6 +73,12 @@ newest: ## Run the unit tests and the demo on the newest Python from conda-forge
 	@bash .ci/newest-python $(VENV)-newest
 	@$(VENV)-newest/bin/python -m pytest --quiet -n 2 tests/unit
 	@$(VENV)-newest/bin/redpaxos demo
+
+# uv resolves for all platforms and versions of Python at once, which pip cannot.
+constraints: | $(BIN)/python ## Pin the newest dependencies in constraints.txt; KEEP=1 changes only what pyproject.toml requires
+	@$(BIN)/python $(PIP_INSTALL) 'uv>=0.9'
+	@$(BIN)/uv pip compile --quiet pyproject.toml --all-extras --universal --python-version 3.11 --no-annotate \
+		$(if $(KEEP),,--upgrade) --custom-compile-command 'make constraints' --output-file constraints.txt
 
 site: $(VENV)/.ready-dev ## Build the documentation and the generated references in build/site
 	@$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs . build/site
@@ -119,22 +132,28 @@ $(BIN)/python: | $(LINKS)
 		|| { echo "redpaxos needs Python 3.11 or newer, and $(PYTHON) is older: run make PYTHON=python3.11"; exit 1; }
 	@$(PYTHON) -m venv $(VENV) || { rm -rf $(VENV); exit 1; }
 
-$(VENV)/.ready-user: pyproject.toml | $(BIN)/python
+$(VENV)/.ready-user: pyproject.toml constraints.txt | $(BIN)/python
 	@echo "Installing redpaxos into $(VENV) ..."
-	@$(PIP) -e '.[fast,server]'
+	@$(INSTALL) '.[fast,server]'
 	@touch $@
 
-$(VENV)/.ready-dev: pyproject.toml | $(BIN)/python
+$(VENV)/.ready-test: pyproject.toml constraints.txt | $(BIN)/python
+	@echo "Installing redpaxos and what its tests need into $(VENV) ..."
+	@$(INSTALL) '.[test]'
+	@touch $@ $(VENV)/.ready-user
+
+$(VENV)/.ready-dev: pyproject.toml constraints.txt | $(BIN)/python
 	@echo "Installing redpaxos and its development tools into $(VENV) ..."
-	@$(PIP) -e '.[dev]'
+	@$(INSTALL) '.[dev]'
 	@touch $@ $(VENV)/.ready-user
 
 # Python 3.11 puts an old setuptools into each environment, which would hide a dependency on pkg_resources.
-$(VENV)-oldest/.ready: pyproject.toml tests/oldest.py | $(BIN)/python
+$(VENV)-oldest/.ready: pyproject.toml constraints.txt tests/oldest.py | $(BIN)/python
 	@echo "Installing redpaxos with its oldest dependencies into $(VENV)-oldest ..."
 	@$(PYTHON) -m venv $(VENV)-oldest
 	@$(VENV)-oldest/bin/python -m tests.oldest pins >$(VENV)-oldest/pins.txt
-	@$(VENV)-oldest/bin/python -m pip --disable-pip-version-check --quiet install \
-		--no-compile -e . -r $(VENV)-oldest/pins.txt valkey hypothesis pytest-timeout pytest-xdist cryptography
+	@grep $(OLDEST_TOOLS:%=-e ^%==) constraints.txt >>$(VENV)-oldest/pins.txt
+	@$(VENV)-oldest/bin/python $(PIP_INSTALL) --constraint constraints.txt hatchling
+	@$(VENV)-oldest/bin/python $(PIP_INSTALL) --no-build-isolation --editable . --requirement $(VENV)-oldest/pins.txt
 	@$(VENV)-oldest/bin/python -m pip --quiet --quiet uninstall --yes setuptools
 	@touch $@

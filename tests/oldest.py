@@ -26,7 +26,7 @@ def pin(requirement: str) -> str:
 def pins() -> list[str]:
     """Return the pins of all dependencies except the development tools."""
     project = tomllib.loads(PYPROJECT.read_text())["project"]
-    extras = [listed for extra, listed in project["optional-dependencies"].items() if extra != "dev"]
+    extras = [listed for extra, listed in project["optional-dependencies"].items() if extra not in ("dev", "test")]
     return sorted({pin(requirement) for listed in (project["dependencies"], *extras) for requirement in listed})
 
 
