@@ -1,0 +1,163 @@
+"""A holder learns that someone else has released its lock, and a deliberate handoff keeps working."""
+
+import asyncio
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextvars import Context, copy_context
+from queue import SimpleQueue
+
+import pytest
+
+import redpaxos.asyncio
+import redpaxos.redis.lock
+from redpaxos import LockLostError, RejectedError
+from redpaxos.client import Client
+from redpaxos.transport.memory import MemoryTransport
+
+KINDS = {
+    "lock": lambda client, **options: client.lock("job", **options),
+    "semaphore": lambda client, **options: client.semaphore("job", 2, **options),
+    "read": lambda client, **options: client.read_write_lock("job", **options).read,
+    "write": lambda client, **options: client.read_write_lock("job", **options).write,
+}
+
+
+@pytest.fixture(params=KINDS)
+def make(request):
+    return KINDS[request.param]
+
+
+@pytest.fixture
+def client(hub):
+    with Client(MemoryTransport(hub), "test") as client:
+        client.kv.delete_prefix("")
+        yield client
+
+
+@pytest.fixture
+def callbacks(monkeypatch):
+    """The started `on_lost` callbacks. The client starts them before it sends the unlock."""
+    started = []
+    monkeypatch.setattr("redpaxos.locks.holding._start", started.append)
+    return started
+
+
+@pytest.fixture
+def frequent_checks(monkeypatch):
+    monkeypatch.setattr("redpaxos.locks.holding._LAST_READ_SECONDS", 0.01)
+
+
+def elsewhere(function, *arguments):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(Context().run, function, *arguments).result(60)
+
+
+def test_a_release_during_the_with_of_another_thread_is_a_loss(client, make):
+    notified = threading.Event()
+    lock = make(client, on_lost=notified.set)
+
+    @lock
+    def work():
+        elsewhere(lock.release)
+        assert lock.lost.is_set()
+        assert elsewhere(lambda: lock.lost.is_set())
+        assert notified.wait(60)
+
+    with pytest.raises(RejectedError, match="is not held"):
+        work()
+    with lock:
+        assert not lock.lost.is_set()
+
+
+def test_a_release_during_the_with_of_another_task_is_a_loss(client, make):
+    async def main():
+        notified = asyncio.Event()
+        lock = make(redpaxos.asyncio.Client(client), on_lost=notified.set)
+
+        async def release():
+            await lock.release()
+
+        async with lock:
+            await asyncio.create_task(release())
+            assert lock.lost.is_set()
+            await asyncio.wait_for(notified.wait(), 60)
+
+    with pytest.raises(RejectedError, match="is not held"):
+        asyncio.run(main())
+
+
+@pytest.mark.parametrize("read_at", ["before", "during", "after"])
+def test_a_handoff_sets_the_event_of_the_holder_and_calls_no_callback(client, make, callbacks, read_at):
+    lock = make(client, on_lost=print)
+    for _ in range(2):
+        events = [lock.lost] if read_at == "before" else []
+        lock.acquire()
+        events += [lock.lost] if read_at == "during" else []
+        assert not any(events)
+        elsewhere(lock.release)
+        events += [lock.lost] if read_at == "after" else []
+        assert [event.is_set() for event in events] == [True]
+        assert not elsewhere(lambda: lock.lost.is_set())
+    assert (callbacks, lock.claims()) == ([], [])
+
+
+@pytest.mark.parametrize("is_entered", [False, True])
+def test_a_program_that_acquires_and_releases_on_pool_threads_sees_no_loss(client, make, callbacks, is_entered):
+    lock = make(client, on_lost=print)
+    lost = lock.lost
+    elsewhere(lock.__enter__ if is_entered else lock.acquire)
+    assert lock.lost is lost
+    elsewhere(lambda: lock.__exit__(None, None, None) if is_entered else lock.release())
+    assert (lost.is_set(), lock.lost.is_set(), callbacks, lock.claims()) == (False, False, [], [])
+
+
+def test_a_thread_with_the_context_of_the_holder_releases_on_its_behalf(client, make):
+    lock = make(client)
+    lock.acquire()
+    lost = lock.lost
+    elsewhere(copy_context().run, lock.release)
+    assert (lost.is_set(), lock.lost.is_set(), lock.claims()) == (False, False, [])
+
+
+def test_an_unconfirmed_handoff_does_not_wait_for_the_cluster(cable):
+    with Client(cable, "test") as client:
+        lock = client.lock("unconfirmed", confirm_release=False)
+        lock.acquire()
+        lost = lock.lost
+        cable.is_cut = True
+        elsewhere(lock.release)
+        cable.is_cut = False
+        assert lost.is_set()
+
+
+def test_a_rejected_release_notifies_nobody(client):
+    with client.lock("job") as lock:
+        with pytest.raises(RejectedError, match="timeout must be"):
+            elsewhere(lambda: lock.release(timeout=-1))
+        assert not lock.lost.is_set()
+
+
+@pytest.mark.parametrize("is_noticed", [False, True])
+def test_a_handoff_does_not_hide_an_earlier_loss(client, is_noticed):
+    lock = client.lock("job")
+    elsewhere(lock.acquire)
+    client.kv.delete_prefix("")
+    assert not (is_noticed and lock.holds())
+    with pytest.raises(LockLostError):
+        lock.release()
+    assert lock.lost.is_set()
+
+
+def test_deleting_the_key_from_another_client_is_a_loss(cluster, connect, make, frequent_checks):
+    lock = make(cluster, ttl=600)
+    lock.acquire()
+    connect().kv.delete_prefix("")
+    assert lock.lost.wait(60)
+
+
+def test_a_leader_stops_when_a_drop_in_lock_releases_its_token(client, frequent_checks):
+    terms = SimpleQueue()
+    with client.lead("job", lambda term: (terms.put(term), term.stop.wait()), holder="ann", ttl=600):
+        term = terms.get(timeout=60)
+        redpaxos.redis.lock.Lock(None, "job", cluster=client).do_release("ann")
+        assert term.stop.wait(60)
