@@ -57,7 +57,7 @@ _FLAGS = {
 # A larger file is not a configuration file, and parsing it could exhaust memory.
 _CONFIG_BYTES = 1024 * 1024
 # The unit of each key that is a duration, by the last word of its name.
-_DURATION_UNITS = {"timeout": "s", "seconds": "s", "days": "d"}
+_DURATION_UNITS = {"timeout": "s", "deadline": "s", "seconds": "s", "days": "d"}
 
 CREDENTIALS_OPTIONS = ("credentials_file", "credentials_command")
 
@@ -95,6 +95,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     tls_cert_file: str | UnsetType = UNSET
     tls_key_file: str | UnsetType = UNSET
     redis_server_path: str | UnsetType = UNSET
+    deadline: float | UnsetType = UNSET
     settings: Settings = Settings()
 
     def options(self) -> dict[str, Any]:

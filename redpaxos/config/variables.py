@@ -18,7 +18,7 @@ OPTIONS = (
     *("SECRET_FILE", "SECOND_SECRET_FILE", "CREDENTIALS_FILE", "CREDENTIALS_COMMAND"),
     *("NAME", "MEMBERS", "ROLES", "DATA_DIR", "STORAGE", "MACHINES", "PRIORITY"),
     *("REPLACES", "JOINS", "WAITS", "REJOINS"),
-    *("LISTEN", "USERS_FILE", "TLS_CERT_FILE", "TLS_KEY_FILE", "REDIS_SERVER_PATH"),
+    *("LISTEN", "USERS_FILE", "TLS_CERT_FILE", "TLS_KEY_FILE", "REDIS_SERVER_PATH", "DEADLINE"),
 )
 _ALIASES = tuple(alias.upper() for alias, name in ALIASES.items() if name.upper() in OPTIONS)
 # redpaxos sets these for its child processes, and its Compose file reads the last two.

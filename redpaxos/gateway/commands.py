@@ -113,6 +113,8 @@ READS = frozenset(
     b"ZREVRANGEBYLEX ZREVRANGEBYSCORE ZDIFF ZINTER ZUNION ZINTERCARD EVAL_RO EVALSHA_RO".split()
 )
 """The read-only commands that the embedded Redis runs."""
+WRITES = frozenset([*KEY_FINDERS, b"EXEC", b"FLUSHDB", b"FLUSHALL"]) - READS
+"""The commands that may change data, apart from the lock commands."""
 IN_SCRIPTS = sorted(KEY_FINDERS.keys() - SCRIPT_COMMANDS)
 """The commands that a script may call."""
 _REASONS = {name.encode(): reason for reason, names in _REFUSED.items() for name in names.split()}

@@ -87,14 +87,14 @@ def steps(count):
     return [request for number in range(count) for request in (f"INCR n{number}", "SELECT 0")]
 
 
-def test_each_library_gets_its_replies_before_its_default_timeout(gateway, slow):
+def test_each_library_that_resends_gets_its_replies_before_its_default_timeout(gateway, slow):
     expected = {
         ("", ""): 3.8,
         ("redis-py", "8.2.0"): 3.8,
         ("go-redis(,go1.24.0)", "9.14.0"): 2.4,
         ("go-redis(,go1.24.0)", "unknown"): 2.4,
         ("go-redis(,go1.24.0)", "9.22.0"): 3.8,
-        ("jedis(spring-data-redis_v3.4.0)", "5.2.0"): 1.6,
+        ("jedis(spring-data-redis_v3.4.0)", "5.2.0"): 3.8,
         ("redis-rb", "6.0.0"): 0.8,
         ("redis-client(sidekiq_v8.0.0)", "0.31.0"): 0.8,
     }
@@ -104,6 +104,36 @@ def test_each_library_gets_its_replies_before_its_default_timeout(gateway, slow)
         assert client("RESET") == b"+RESET\r\n"
         assert codes(ask(client, *(f"INCR n{n}" for n in range(200)))) == [UNKNOWN] * 200
         assert seconds - 0.3 < slow.seconds - before <= seconds, library
+
+
+@pytest.mark.parametrize("library", [("go-redis(,go1.24.0)", "9.14.0"), ("redis-rb", "6.0.0")])
+def test_reads_outlast_a_stall_unless_their_pipeline_writes(gateway, slow, library):
+    """A read of several keys is a transaction, which `slow` delays."""
+    client = connect(gateway, *library)
+    for reads in (["EXISTS a b"] * 200, ["EXISTS a b"], ["MULTI", "EXISTS a b", "EXEC"]):
+        slow.delays = [3.0]
+        assert ask(client, *reads)[-1].endswith(b":0\r\n")
+        assert slow.delays == []
+        assert client("SET", "n", 1) == OK
+    for delays, pipeline in (
+        ([0.0, 3.0], ["INCR n", "SELECT 0", "EXISTS a b"]),
+        ([3.0], ["EXISTS a b", "SELECT 0", "UNLOCK job me"]),
+        ([3.0], [*["EXISTS a b"] * 200, "INCR n"]),
+    ):
+        slow.delays, before = delays, slow.seconds
+        assert codes(ask(connect(gateway, *library), *pipeline))[-1] in (TRYAGAIN, UNKNOWN)
+        assert slow.seconds - before <= 2.4
+
+
+@pytest.mark.parametrize("seconds", [1.6, 10])
+def test_an_option_sets_the_deadline_for_every_library(start_gateway, python, slow, seconds):
+    gateway = start_gateway(deadline_seconds=SCALE * seconds)
+    slow.later_delay = FOREVER
+    for library in ((), ("jedis", "5.2.0"), ("go-redis(,go1.24.0)", "9.14.0"), ("redis-rb", "6.0.0")):
+        for request, code in (("INCR n", UNKNOWN), ("EXISTS a b", TRYAGAIN)):
+            before = slow.seconds
+            assert codes(ask(connect(gateway, *library), request)) == [code]
+            assert seconds - 0.3 < slow.seconds - before <= seconds, library
 
 
 @pytest.mark.parametrize(

@@ -120,6 +120,7 @@ def test_a_gateway_that_stops_answers_what_has_begun_and_its_waiters_leave(start
     [
         (("--listen", "0.0.0.0:0"), "only on loopback addresses"),
         (("--listen", "6380"), "is not HOST:PORT"),
+        (("--deadline", "0.01"), "must be at least 0.1 s"),
         (("--users-file", "missing.toml"), "cannot read the users"),
         (("--tls-cert-file", "alone.pem"), "needs both"),
         (("--tls-cert-file", "a.pem", "--tls-key-file", "a.key"), "cannot use the certificate"),

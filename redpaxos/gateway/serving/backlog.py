@@ -65,12 +65,16 @@ class Backlog:
         """Whether the last request has arrived only in part."""
         return self.parser.has_begun and max((end for _, end in self._pending()), default=self.taken) < self.received
 
+    def is_separate(self, size_bytes: int) -> bool:
+        """Return whether the next read, which has this size, seems to begin a separate write by the client."""
+        is_large_piece = size_bytes >= _LARGE_BYTES and self.has_read_recently
+        return not self.may_continue and not is_large_piece
+
     def add(self, data: memoryview) -> None:
         """Append received bytes."""
         if not self.received:
             self.is_inline = data[0] != ord("*")
-        is_large_piece = len(data) >= _LARGE_BYTES and self.has_read_recently
-        if not self.may_continue and not is_large_piece:
+        if self.is_separate(len(data)):
             self._breaks.append(self.received)
         self.parser.buffer += data
         self.received += len(data)
@@ -122,6 +126,8 @@ class Backlog:
 
     def _pending(self) -> Iterator[tuple[ParsedRequest, int]]:
         yield from zip(self.requests, self._ends[len(self._ends) - len(self.requests) :], strict=True)
+        if not self.parser.has_begun:
+            return
         parser = copy.deepcopy(self.parser)
         while True:
             request = _next_request(parser)

@@ -65,6 +65,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
             return
         if self.answering is None:
             self._guard.note_idle()
+            self._deadlines.note_idle(nbytes)
         self._deadlines.note_read(is_full=nbytes == len(self._chunk))
         self._backlog.add(self._chunk[:nbytes])
         if self.answering is None:

@@ -17,7 +17,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.gateway import limits
+from redpaxos.gateway.commands import WRITES
 from redpaxos.gateway.data.caller import Caller
+from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS
 from redpaxos.gateway.serving.backlog import Backlog
 
 _LONG_SHARE = 2 / 3
@@ -51,6 +53,8 @@ class Deadlines:
         self._pipeline_seconds = 0.0
         self._was_paused = False  # Whether the gateway stopped reading during the latest arrival.
         self._has_unread = False  # Whether the socket probably holds more bytes.
+        self._has_write = False  # Whether the current pipeline has a write, even one that is answered already.
+        self._searched_until = 0  # The offset up to which the requests were searched for a write.
 
     # ---- arrivals ----------------------------------------------------------------------------------------------------
 
@@ -62,6 +66,23 @@ class Deadlines:
         is_merged = bool(self._arrivals) and now - self._arrivals[-1].at < _MERGE_SECONDS
         if not self._was_paused and not is_merged:
             self._arrivals.append(_Arrival(self._backlog.received, now))
+
+    def note_idle(self, size_bytes: int) -> None:
+        """Record that all earlier requests are answered, before a read of this size joins the backlog."""
+        if self._has_write and self._backlog.is_separate(size_bytes) and not self._backlog.parser.has_begun:
+            self._has_write = False
+
+    def pipeline_may_write(self) -> bool:
+        """Return whether resending the current pipeline could repeat a write. Call this before every step."""
+        backlog = self._backlog
+        if not self._has_write and self._searched_until < backlog.received:
+            self._searched_until = backlog.received
+            commands = {words[0] for words, _, _ in backlog.look_ahead()}
+            if b"MULTI" in commands:
+                commands.discard(b"EXEC")  # The queued commands show whether the transaction writes.
+            is_incomplete = self._has_unread or backlog.is_cut
+            self._has_write = is_incomplete or any(name in WRITES or name in LOCK_COMMANDS for name in commands)
+        return self._has_write
 
     def note_pause(self) -> None:
         """Record that the gateway has stopped reading, so that the next bytes were sent earlier than they are read."""

@@ -104,15 +104,24 @@ class Dispatcher:
         greeting = self.greeting
         user = greeting.user or _NOBODY
         ending = self._guard.begin()
-        seconds = greeting.library.answer_seconds
+        seconds, pipeline_seconds = self._allowed_seconds()
         caller = Caller(user, greeting.protocol, greeting.database, ending, self._gone, time.monotonic(), seconds)
-        await self._answer(self._deadlines.begin(caller, greeting.library.pipeline_seconds), requests)
+        await self._answer(self._deadlines.begin(caller, pipeline_seconds), requests)
         self._deadlines.end()
 
     def end(self) -> None:
         """Release the connection's subscriptions and transaction state."""
         self._topics.reset()
         self._transactions.reset()
+
+    def _allowed_seconds(self) -> tuple[float, float]:
+        """Return the time allowed for the next reply, and for its whole pipeline."""
+        if (configured := self._parts.deadline_seconds) is not None:
+            return configured, configured
+        library = self.greeting.library
+        if library.resends_early and self._deadlines.pipeline_may_write():
+            return library.answer_seconds, library.pipeline_seconds
+        return limits.ANSWER_SECONDS, limits.ANSWER_SECONDS
 
     async def _answer(self, caller: Caller, requests: deque[ParsedRequest]) -> None:
         if len(requests) > 1 and await self._answer_lock_group(caller, requests):

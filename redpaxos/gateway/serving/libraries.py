@@ -3,16 +3,17 @@
 A library that times out may resend a write that the gateway has already submitted, so the gateway must reply first. A
 library identifies itself with CLIENT SETINFO, but does not send its timeout.
 
-Valkey GLIDE (0.25 s) and the async client of redis-rs (0.5 s) are omitted. They report a timeout instead of resending,
-and a deadline below their defaults would fail ordinary commands even for users who have raised the timeout.
+An early reply fails a command that a client with a raised timeout would have waited for. So reads get the usual
+deadline, and so do Jedis, Valkey GLIDE and redis-rs, which report a timeout instead of resending. redis-client is
+listed because redis-rb 5 is built on it, and turns its resending on.
 """
 
 import re
 
 from redpaxos.gateway import limits
 
-_DEFAULT_TIMEOUT_SECONDS = {b"go-redis": 3.0, b"jedis": 2.0, b"redis-rb": 1.0, b"redis-client": 1.0}
-"""The libraries whose default timeout is too short for the gateway's usual deadline."""
+_DEFAULT_TIMEOUT_SECONDS = {b"go-redis": 3.0, b"redis-rb": 1.0, b"redis-client": 1.0}
+"""The libraries that resend by default, after a timeout that is too short for the gateway's usual deadline."""
 _RAISED_IN_VERSION = {b"go-redis": (9, 22)}
 """From this version on, the library's default timeout is long enough."""
 _TIMES_WHOLE_PIPELINE = frozenset([b"go-redis"])
@@ -30,15 +31,18 @@ class Library:
         self._version = (0, 0)
 
     @property
+    def resends_early(self) -> bool:
+        """Whether this library would resend a write before the usual deadline."""
+        return bool(self._name) and not self._has_raised_timeout
+
+    @property
     def answer_seconds(self) -> float:
-        """The time within which the gateway sends this library its next reply."""
-        if not self._name or self._has_raised_timeout:
-            return limits.ANSWER_SECONDS
+        """The time within which a library that resends early must get its next reply."""
         return min(limits.ANSWER_SECONDS, _DEADLINE_SHARE * _DEFAULT_TIMEOUT_SECONDS[self._name])
 
     @property
     def pipeline_seconds(self) -> float:
-        """The time within which the gateway answers a whole pipeline of this library."""
+        """The time within which a library that resends early must get all replies of a pipeline."""
         return self.answer_seconds if self._name in _TIMES_WHOLE_PIPELINE else limits.ANSWER_SECONDS
 
     @property

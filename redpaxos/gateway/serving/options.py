@@ -18,6 +18,7 @@ class GatewayOptions(NamedTuple):
     tls_cert_file: str = ""
     tls_key_file: str = ""
     http: str = ""
+    deadline_seconds: float | None = None
 
 
 def listen_on(option: str, address: str, *, only_loopback: bool = False) -> socket.socket:

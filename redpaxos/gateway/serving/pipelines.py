@@ -16,15 +16,14 @@ from typing import TypeAlias
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.gateway import limits
-from redpaxos.gateway.commands import KEY_FINDERS, READS, SCRIPT_COMMANDS
+from redpaxos.gateway.commands import KEY_FINDERS, SCRIPT_COMMANDS, WRITES
 from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS
 from redpaxos.gateway.refusals import RefusalError
 from redpaxos.gateway.serving.backlog import Backlog, ParsedRequest
 
 Result: TypeAlias = RedpaxosError | bytes
 
-_WRITES = frozenset([*KEY_FINDERS, b"EXEC", b"FLUSHDB", b"FLUSHALL"]) - READS
-_NEED_CLUSTER = frozenset([*KEY_FINDERS, *_WRITES, b"FENCE", b"LOCK", b"UNLOCK"]) - {b"PING"}
+_NEED_CLUSTER = frozenset([*KEY_FINDERS, *WRITES, b"FENCE", b"LOCK", b"UNLOCK"]) - {b"PING"}
 """RENEW is omitted, because repeating it is harmless and rejecting it is not."""
 _LOOK_SECONDS = 0.01
 """Most LOCKs are granted sooner than this, so the commands behind them need no inspection."""
@@ -123,7 +122,7 @@ class PipelineGuard:
             return True  # The holder uses this connection, and any of the commands may be its own.
         if self._may_be_shared:
             return any(is_separate for _, is_separate in others)
-        return not has_unlock and all(is_separate and command not in _WRITES for command, is_separate in others)
+        return not has_unlock and all(is_separate and command not in WRITES for command, is_separate in others)
 
     @property
     def _may_be_shared(self) -> bool:
@@ -146,7 +145,7 @@ class PipelineGuard:
     def refusal_of(self, command: bytes) -> RedpaxosError | None:
         """Return the error for the next request, if it must not run."""
         end = self._backlog.next_end
-        if command in _WRITES and (self._refuses_unread or end <= self._no_write_until):
+        if command in WRITES and (self._refuses_unread or end <= self._no_write_until):
             return self._refusal_behind_lock(command)
         if command in _NEED_CLUSTER and end <= self._not_done_until:
             return NotDoneError(BEHIND_FAILURE)

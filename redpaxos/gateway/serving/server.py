@@ -30,7 +30,9 @@ _CONTACT_SECONDS = 1.0
 _SILENT_COUNT = 5
 """The gateway is cut off after this many check intervals without a response. A failover takes less time."""
 _PAUSE_SECONDS = 0.1
-_END_SECONDS = limits.DRAIN_SECONDS + limits.ANSWER_SECONDS + 0.5
+_END_SECONDS = limits.DRAIN_SECONDS + 0.5
+"""A shutdown waits this long, and then for the deadline of the last command."""
+_LEAST_DEADLINE_SECONDS = 0.1
 _TLS_BUFFER_BYTES = 16 * 1024
 _TOO_MANY = b"-ERR max number of clients reached\r\n"
 
@@ -41,7 +43,11 @@ class Gateway:
     parts: GatewayParts
 
     def __init__(self, options: GatewayOptions) -> None:
-        """Load the users file and the certificate. Raises ConfigurationError if one is invalid."""
+        """Load the users file and the certificate. Raises ConfigurationError if one of them or an option is invalid."""
+        if options.deadline_seconds is not None and options.deadline_seconds < _LEAST_DEADLINE_SECONDS:
+            raise ConfigurationError(
+                f"--deadline must be at least {_LEAST_DEADLINE_SECONDS} s, found {options.deadline_seconds:g}"
+            )
         self._options = options
         self._users: ChangingFiles[dict[bytes, User]] | None = None
         self._certificate: ChangingFiles[ssl.SSLContext] | None = None
@@ -79,7 +85,8 @@ class Gateway:
             client = await asyncio.to_thread(connect)
             held.push_async_callback(asyncio.to_thread, client.close)
             held.enter_context(polled_by_loop(thread_of(client).transport))
-            self.parts = GatewayParts(client, options.redis_server_path, self._users.value if self._users else {})
+            users = self._users.value if self._users else {}
+            self.parts = GatewayParts(client, options.redis_server_path, users, options.deadline_seconds)
             held.callback(self.parts.logins.close)
             held.callback(self.parts.scripts.close)
             held.callback(self.parts.embedded_redis.close)
@@ -216,7 +223,8 @@ class Gateway:
             connection.drain()
         answering = [connection.answering for connection in self._connections if connection.answering is not None]
         if unfinished := [*answering, *self.parts.locks.removals]:
-            await asyncio.wait(unfinished, timeout=_END_SECONDS)
+            deadline_seconds = self._options.deadline_seconds or limits.ANSWER_SECONDS
+            await asyncio.wait(unfinished, timeout=_END_SECONDS + deadline_seconds)
         if self._connections:
             await asyncio.wait([connection.closed for connection in self._connections], timeout=_PAUSE_SECONDS)
 

@@ -15,7 +15,10 @@ from redpaxos.gateway.users import Logins, User
 class GatewayParts:
     """The components of one gateway. Only its event loop may use them."""
 
-    def __init__(self, client: Client, redis_program: str, users: dict[bytes, User]) -> None:
+    def __init__(
+        self, client: Client, redis_program: str, users: dict[bytes, User], deadline_seconds: float | None = None
+    ) -> None:
+        self.deadline_seconds = deadline_seconds  # None lets each connection's library decide.
         self.counts = GatewayCounts()
         self.logins = Logins(users)
         self.store = OrderedStore(client)
