@@ -43,6 +43,15 @@ def describe_override(name: str) -> str:
     )
 
 
+def describe_replacement(name: str) -> str:
+    """Return the warning about a constant whose value in the code replaces a different stored value."""
+    return (
+        f"the Final field {name!r} has the value in the code, which replaces a different stored value: annotate it as "
+        f'Annotated[..., "{_STORED}"] to get the stored value back, or as ClassVar[...] to follow the code without '
+        "this warning"
+    )
+
+
 def _is_stored(hint: Any) -> bool:
     """Return whether an annotation asks for the field to be stored."""
     if get_origin(hint) is Final:

@@ -25,7 +25,7 @@ from redpaxos.classes.changes import (
     decode_edits,
     next_version,
 )
-from redpaxos.classes.constants import Constants, describe_override
+from redpaxos.classes.constants import Constants, describe_override, describe_replacement
 from redpaxos.classes.copies import CopyWatch
 from redpaxos.classes.exact import ValueCodec
 from redpaxos.classes.exceptions import details_of
@@ -148,23 +148,29 @@ class _LiveObject:
                 raise FieldError(name, f"cannot be loaded ({Raised.of(error)})") from None
         self._set_fields()
         # The constants whose stored values differ from those in the code.
-        self.overridden = [name for name in sorted(self._constants.overridable) if self._is_overridden(name, blueprint)]
+        stored_constants = sorted(filter(tables.get, self._constants.overridable | self._constants.certain))
+        self.overridden = [name for name in stored_constants if self._is_overridden(name, blueprint)]
 
     def _is_overridden(self, name: str, blueprint: Blueprint) -> bool:
         field = self._fields[name]
-        if list(field.table.items()) == list(blueprint.first_tables[name].items()):
+        if list(self._tables[name].items()) == list(blueprint.first_tables[name].items()):
             return False
         # Equal values may have different encodings, such as a set in another process. Comparing may run user code.
         with suppress(BaseException):
+            if name in self._constants.certain:  # The object has the code's value, so load the stored one separately.
+                field = LiveField(name, blueprint.codecs[name], Shared())
+                field.load(dict(self._tables[name]))
             return not is_same(field.value, getattr(blueprint.instance, name))
         return True
 
     def follow(self, edit: Edit) -> bool:
         """Apply another node's edit to its table and the object. Return False if the object must be rebuilt."""
-        field = None if edit.field in self._constants.certain else self._fields.get(edit.field)
+        is_ignored = edit.field in self._constants.certain and edit.field in self.overridden
+        field = None if is_ignored else self._fields.get(edit.field)
         # If this version of the class lacks the field, only the table needs updating. A field without a table holds its
-        # initial value, on which the edit is not based, so the object is rebuilt.
-        if field is None or edit.field not in self._tables:
+        # initial value, on which the edit is not based, so the object is rebuilt. Rebuilding also compares a
+        # constant's new stored value with the code, unless the two are already known to differ.
+        if field is None or edit.field not in self._tables or edit.field in self._constants.certain:
             edit.apply_to(self._tables.setdefault(edit.field, {}))
             return field is None
         try:
@@ -304,14 +310,16 @@ class Runner:
         self.method = ""
         # For each tolerated change to a class attribute, why it is not stored. Other threads may read this.
         self.warnings: tuple[str, ...] = ()
-        # The constants that were loaded with another value than the code has, in order. Other threads may read this.
+        # The constants whose stored values differ from those in the code, in order. Other threads may read this.
         self.overridden: tuple[str, ...] = ()
         # The methods known to use a table for memoization, each with the class and name of that table.
         self._memo_uses: set[tuple[str, tuple[type, str]]] = set()
 
     def override_warnings(self, skipped_count: int) -> list[str]:
         """Return a warning for each constant in `overridden`, after the first `skipped_count`."""
-        return list(map(describe_override, self.overridden[skipped_count:]))
+        certain = self._blueprint.constants.certain
+        names = self.overridden[skipped_count:]
+        return [describe_replacement(name) if name in certain else describe_override(name) for name in names]
 
     def run(self, job: RunnerJob) -> tuple[list[bytes], list[bytes]]:
         """Run the job's reads and calls until a size limit is reached. Return the responses and encoded outcomes.

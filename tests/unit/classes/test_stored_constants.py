@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.classes.constants import describe_override
+from redpaxos.classes.constants import describe_override, describe_replacement
 from tests.unit.classes.deploys import Deploy
 from tests.unit.requests.test_classes import Node, Sum, add
 
@@ -79,10 +79,39 @@ def test_a_stored_value_that_cannot_be_compared_is_reported():
     assert host.runner.overridden == ("MODE",)
 
 
-def test_a_literal_that_an_earlier_version_has_stored_is_ignored_if_final_and_reported_otherwise():
+def test_a_literal_that_an_earlier_version_has_stored_is_replaced_only_if_final_and_reported_once():
     host = redeployed("A: Final[int] = computed(1); B: int = computed(1)", "A: Final[int] = 2; B: int = 2")
     assert host.show("self.A, self.B") == "(2, 1)"
-    assert host.runner.overridden == ("B",)
+    host.runner.unload()
+    assert host.do("pass").runner.override_warnings(0) == [describe_replacement("A"), describe_override("B")]
+
+
+@pytest.mark.parametrize(
+    ("body", "shown", "reported"),
+    [
+        ("A: Final[int] = 1", "1", ()),
+        ("A: Final[str] = 'one'", "'one'", ("A",)),
+        ("A: ClassVar[int] = 2", "2", ()),
+        ("A: Final[Annotated[int, 'stored']] = 2", "1", ()),
+    ],
+)
+def test_a_replaced_value_stays_stored_and_is_reported_while_it_differs(body, shown, reported):
+    host = Deploy(body, TYPES, redeployed("A: Final[int] = computed(1)", "A: Final[int] = 2"))
+    assert (host.show("self.A"), host.runner.overridden) == (shown, reported)
+
+
+def test_an_equal_final_value_with_another_encoding_is_not_reported():
+    host = Deploy("IDS: Final[frozenset[int]] = frozenset({1, 2})", TYPES).store_plain("IDS", [2, 1]).do("pass")
+    assert host.runner.overridden == ()
+
+
+def test_a_running_host_reports_that_it_replaces_what_another_version_stores():
+    old = Deploy("limit: int = 0", TYPES)
+    new = Deploy("limit: Final[int] = 1", TYPES, old)
+    assert new.show("self.limit") == "1"
+    for reported in ((), ("limit",), ("limit",)):
+        old.do("self.limit += 1")
+        assert (new.show("self.limit"), new.runner.overridden) == ("1", reported)
 
 
 def test_hosts_with_different_code_take_turns_on_one_state():
