@@ -60,7 +60,7 @@ def test_a_release_during_the_with_of_another_thread_is_a_loss(client, make):
     def work():
         elsewhere(lock.release)
         assert lock.lost.is_set()
-        assert elsewhere(lambda: lock.lost.is_set())
+        assert elsewhere(lambda: bool(lock.lost))
         assert notified.wait(60)
 
     with pytest.raises(RejectedError, match="is not held"):
@@ -97,7 +97,7 @@ def test_a_handoff_sets_the_event_of_the_holder_and_calls_no_callback(client, ma
         elsewhere(lock.release)
         events += [lock.lost] if read_at == "after" else []
         assert [event.is_set() for event in events] == [True]
-        assert not elsewhere(lambda: lock.lost.is_set())
+        assert not elsewhere(lambda: bool(lock.lost))
     assert (callbacks, lock.claims()) == ([], [])
 
 
