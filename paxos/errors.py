@@ -16,7 +16,12 @@ PaxosError
 """
 
 OTHER_CLUSTER = "one of them has the directory of another cluster of this name, or of an earlier one"
-NEW_CLUSTER_ADVICE = "if a majority of the members is lost, restore a backup into a new cluster (docs/backup.md)"
+RESCUE_ADVICE = (
+    "keep every directory, back up the survivors with redpaxos backup FILE, and only then restore a backup into a new "
+    "cluster (docs/backup.md)"
+)
+"""The advice after the loss of a majority. The survivors have writes that no earlier backup has."""
+NEW_CLUSTER_ADVICE = f"if a majority of the members is lost, {RESCUE_ADVICE}"
 REPLACE_ADVICE = (
     f"start the node on an empty directory with --waits, and run redpaxos member replace NAME; {NEW_CLUSTER_ADVICE}"
 )

@@ -9,5 +9,6 @@ snapshot_check  checks the snapshot file in each pass, and saves a new one if it
 repair          replaces a damaged row with another store's copy, or stops the node
 copies          sends this store's copy of a row to a store whose own copy is damaged
 chosen_mark     records in an acceptor's store which votes may be repaired
+descriptions    names the revisions or the decree that a damaged row holds
 damaged_replay  reports a row that a starting replica could not replay
 """

@@ -25,7 +25,7 @@ from redpaxos.actors.storage.system import lock_file, require_disk_stores
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
 from redpaxos.admin.backup.mounts import can_hold_stores
 from redpaxos.admin.backup.progress import Progress, tracked
-from redpaxos.admin.backup.saving import State, merged_decrees, save
+from redpaxos.admin.backup.saving import State, damage_advice, merged_decrees, save
 from redpaxos.admin.backup.scratch import scratch_in
 from redpaxos.admin.backup.stand_ins import StandIn
 from redpaxos.classes.wrapping import as_machine, wrapping_classes
@@ -39,13 +39,16 @@ from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, LoadPiece
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup
+from redpaxos.paxos.messages.local import DamageFound
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.releases import QUOTA_RELEASE
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.recovery import execute_as_chosen, free_leftovers, highest_votes, unchecked_batch
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.backups import BackupHandler
+from redpaxos.paxos.scrub.descriptions import describe_damage
 from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
+from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.storage.snapshot import Origin, Verdict, check_snapshot, origin_of
 from redpaxos.paxos.values import Batch, ClassChange, Command, LogCommand, Operations, Trim
@@ -128,8 +131,22 @@ def back_up_directories(
             )
         except StorageError as error:
             raise NotDoneError(f"cannot use the copies of the directories: {error}") from error
+        except DamagedValueError as error:
+            raise RejectedError(_explain_damage(error.damage, copies) or str(error)) from error
         except PaxosError as error:
             raise RejectedError(f"the state cannot be rebuilt from these directories: {error}") from error
+
+
+def _explain_damage(damage: Damage, copies: Sequence[_Copy]) -> str:
+    """Name the directory that has this damaged row, what the row holds, and the remedy."""
+    for copy in copies:
+        store = copy.acceptor if damage.kind == "vote" else copy.log
+        try:
+            store.votes(damage.group, damage.slot, damage.slot, limit_bytes=0)
+            store.learned(damage.group, damage.slot, limit_bytes=0)
+        except DamagedValueError as error:
+            return f"{copy.directory} has {describe_damage(error.damage, store)}. {damage_advice(store.path.name)}"
+    return ""
 
 
 def _open_copies(directory: Path, scratch: Path, cluster: str, stack: ExitStack) -> list[_Copy]:
@@ -248,7 +265,11 @@ class _RecoveredState(State):
 
     def _ask(self, request: ReadBackup) -> BackupPage:
         """Pass a request to the backup handler, and return the one message that the handler sends in response."""
-        page = self._handler.handle("", request).send[0].message
+        effects = self._handler.handle("", request)
+        for event in effects.send_local:
+            if isinstance(event, DamageFound):
+                raise DamagedValueError(event.damage)
+        page = effects.send[0].message
         assert isinstance(page, BackupPage)
         return page
 

@@ -199,6 +199,15 @@ class State(ABC):
         """Yield the decrees by name, without counting them."""
 
 
+def damage_advice(store: str = "log.sqlite3") -> str:
+    """Return the remedy for a damaged row in this store. Each value is stored twice, as a vote and in the log."""
+    return (
+        "Keep its data directory. A running node with an intact copy repairs it. Otherwise stop the nodes, copy that "
+        f"directory without its {store}* files, and back up the copy and all other directories with --data-dir "
+        "(docs/backup.md#an-entry-is-damaged)"
+    )
+
+
 def merged_decrees(stores: Iterable[Iterable[tuple[DecreeRecord, Ballot]]]) -> Iterator[DecreeRecord]:
     """Merge the sorted decrees of several stores.
 

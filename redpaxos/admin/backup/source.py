@@ -3,6 +3,7 @@
 import secrets
 import time
 from collections.abc import Iterator
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -11,7 +12,7 @@ from msgspec.structs import replace
 
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
 from redpaxos.admin.backup.progress import Progress
-from redpaxos.admin.backup.saving import KEEP_ADVICE, State, has_content, merged_decrees, save
+from redpaxos.admin.backup.saving import KEEP_ADVICE, State, damage_advice, has_content, merged_decrees, save
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
 from redpaxos.client.forgetting import list_decrees
@@ -30,9 +31,11 @@ from redpaxos.paxos.messages.backups import (
 from redpaxos.paxos.messages.log import ReadSlots, SlotsPage
 from redpaxos.paxos.releases import BACKUP_RELEASE, VOTES_BACKUP_RELEASE
 from redpaxos.paxos.replica.recovery import highest_votes
+from redpaxos.paxos.scrub.descriptions import DAMAGED_COPY
 
 ATTEMPT_SECONDS = 1.0
 _STATUS_SECONDS = 2.0
+_REPAIR_POLL_SECONDS = 0.2
 
 _Request = ReadBackup | ReadDecrees | ReadVotes | ExecuteVotes | LoadLog
 
@@ -78,7 +81,17 @@ class Source(State):
             raise NotDoneError(f"node {self.node} has restarted, and lacks slot {end_slot - 1}: try again")
 
     def _ask(self, request: ReadBackup) -> BackupPage:
-        return ask(self._client, self.node, request, self._timeout)
+        """Request a page. If the page is damaged, wait for its repair until the timeout."""
+        deadline = time.monotonic() + self._timeout
+        page = ask(self._client, self.node, request, self._timeout)
+        while page.problem.startswith(DAMAGED_COPY):
+            if time.monotonic() >= deadline:
+                problem = f"node {self.node} has {page.problem}, which was not repaired within {self._timeout} s"
+                raise NotDoneError(f"{problem}. {damage_advice()}")
+            time.sleep(_REPAIR_POLL_SECONDS)
+            with suppress(NotDoneError):  # A node stops if no other node has a copy.
+                page = ask(self._client, self.node, request, max(ATTEMPT_SECONDS, deadline - time.monotonic()))
+        return page
 
     def _decrees(self) -> Iterator[DecreeRecord]:
         """Yield all decrees listed by a quorum or, without one, those that the survivors learned or voted for."""
@@ -121,9 +134,11 @@ class Source(State):
         Nodes that have the cluster's id are preferred.
         """
         deadline = time.monotonic() + self._timeout
+        damaged: list[str] = []
         while True:
             reports = read_reports(self._client.status(timeout=min(self._timeout, _STATUS_SECONDS)))
             replicas = [report for report in reports if report.has_state]
+            damaged = damaged or [report.node for report in reports if report.damaged_rows]
             # Release 1 does not support backup requests.
             if able := [report for report in replicas if report.release >= BACKUP_RELEASE]:
                 cluster_id = self._client.cluster_id
@@ -131,6 +146,10 @@ class Source(State):
             if replicas:
                 raise RejectedError("redpaxos 0.1 does not support backups: upgrade the nodes first")
             if time.monotonic() >= deadline:
+                if damaged:
+                    raise NotDoneError(
+                        f"node {damaged[0]} has damaged rows, and cannot load its state. {damage_advice()}"
+                    )
                 thread = thread_of(self._client)
                 why = f"{thread.why_silent()} ({thread.where})"
                 raise NotDoneError(f"no node that has the data answered within {self._timeout} s: {why}")

@@ -51,6 +51,14 @@ def test_a_request_for_a_damaged_row_gets_no_answer(store, assemble, damage, mes
     assert (effects.send, effects.persist, effects.send_local) == ((), (), (DamageFound(damage),))
 
 
+def test_a_backup_that_waits_for_repairs_is_told_which_revision_is_damaged(store):
+    roles = assemble_learner(context("a1"), LOG, store)
+    assert store.flip_bit(LEARNED)
+    effects = roles.handle("a2", ReadBackup(number=1, backup=1, section=Section.LOG, position=1, release=9))
+    assert [sent.message.problem for sent in effects.send] == ["a damaged copy of revision 1 of the log"]
+    assert effects.send_local == (DamageFound(LEARNED),)
+
+
 def test_a_heartbeat_makes_the_last_vote_of_a_quiet_log_repairable(store):
     node = context("a1")
     roles = assemble_acceptor(node, LOG, store)
