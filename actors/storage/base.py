@@ -106,7 +106,7 @@ class Storage(StoreReader, Protocol):
         unknown whether they are on disk.
 
         - Promised, Voted and Marked replace the earlier record.
-        - KnownChosen, RoundUsed and Truncated never decrease.
+        - KnownChosen, RoundUsed, Truncated and ReducedThrough never decrease.
         - Learned and PeerStore keep the first record. Another value or id raises InvariantViolation.
         """
         ...

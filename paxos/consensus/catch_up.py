@@ -13,7 +13,7 @@ from typing import assert_never, get_args
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import learned_page, numbering_of
+from redpaxos.paxos.batch import is_reduced, learned_page, numbering_of
 from redpaxos.paxos.consensus.learner import Learner, VotingMessage
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, StartTimer, sending, sending_local
@@ -204,7 +204,8 @@ class CatchingUpLearner(Learner):
         # The requester does not need to know how far this node has deleted trimmed slots from its own store.
         horizon = replace(store.horizon(self.group), purged_slot=0, removed_slot=0)
         is_trimmed = horizon.first_revision > 1
-        if is_trimmed or request.wants_numberings:
+        has_reduced = any(is_reduced(record.value) for record in learned)
+        if is_trimmed or has_reduced or request.wants_numberings:
             numberings = tuple(numbering_of(record, horizon.first_revision, store) for record in learned)
             page = replace(page, numberings=numberings, horizon=horizon)
         return sending(caller, page)
@@ -264,9 +265,10 @@ class CatchingUpLearner(Learner):
         records: tuple[Truncated, ...] = ()
         # The page may also end in a gap, so its end is treated as one more slot without a value.
         for slot, ballot_and_value in [*slots, (end_slot, None)]:
-            # A compacted slot contains only ids, so it is a gap as far as the state is concerned.
-            has_only_ids = ballot_and_value is not None and is_compacted(ballot_and_value[1])
-            if not self._skips_truncated and (slot > self.next_slot or (slot == self.next_slot and has_only_ids)):
+            # A compacted or reduced slot has lost its operations, so it is a gap as far as the state is concerned.
+            value = b"" if ballot_and_value is None else ballot_and_value[1]
+            is_partial = is_compacted(value) or is_reduced(value)
+            if not self._skips_truncated and (slot > self.next_slot or (slot == self.next_slot and is_partial)):
                 # The replica has state, and needs a snapshot before this learner may pass the gap.
                 reports.append(SlotsSkipped(slot, page.horizon if slot == end_slot else _numbered_through(slot, page)))
                 break
@@ -278,7 +280,7 @@ class CatchingUpLearner(Learner):
             if slot == self.next_slot and ballot_and_value is not None:
                 reports.append(Chosen(slot, *ballot_and_value, numberings.get(slot)))
                 self._advance()
-                if has_only_ids:
+                if is_partial:
                     reports.append(SlotsSkipped(slot + 1, page.horizon))
                     records = (Truncated(self.group, slot + 1),)
         return Effects(persist=records, send_local=tuple(reports))

@@ -10,7 +10,7 @@ repair keeps retrying.
 import zlib
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import chosen_checksum, decode_batch
+from redpaxos.paxos.batch import chosen_checksum, decode_batch, is_reduced
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import REPLACE_ADVICE, UnrepairableError
@@ -19,7 +19,7 @@ from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, Vot
 from redpaxos.paxos.releases import STORE_CHECK_RELEASE
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import Horizon, Record, Removed, Repaired, Voted
+from redpaxos.paxos.storage.records import Horizon, Record, Removed, Repaired, Truncated, Voted
 from redpaxos.paxos.tombstones import is_compacted, is_stub
 
 REPAIR = "repair"
@@ -103,9 +103,11 @@ class Repair:
         If that value might be purged, ask the acceptors for their votes instead, because a purged value must never be
         proposed.
         """
-        if not _may_be_purged(copy, row):
+        if not _may_be_purged(copy, row) and not is_reduced(row.value):
             return self._replace(attempt, Voted(copy.group, copy.slot, row.ballot, row.value, inherited=True))
-        attempt.lacking.add(f"{source}/log")
+        # A reduced slot is truncated, so this acceptor will delete the vote too, and need not stop for lack of a copy.
+        if not is_reduced(row.value):
+            attempt.lacking.add(f"{source}/log")
         if attempt.chosen_ballot is not None:
             return NOTHING
         attempt.chosen_ballot = row.ballot
@@ -152,6 +154,10 @@ class Repair:
         may_be_compacted_here = copy.slot < purged_slot and self._is_truncated(copy)
         if may_be_compacted_here and not is_compacted(row.value):
             return Effects(persist=(repaired,))
+        if is_reduced(row.value):
+            # The copy has the entries, but cannot be replayed. As in catch-up, this log is then truncated like the
+            # sender's, and a replica that restarts with an older snapshot copies a newer one.
+            return self._replace(attempt, repaired, Truncated(copy.group, copy.slot + 1))
         return self._replace(attempt, repaired, *(self._numbered_as(copy) if is_stub(row.value) else ()))
 
     def _may_lose_notes(self, copy: LearnedCopy) -> bool:

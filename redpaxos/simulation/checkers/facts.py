@@ -13,12 +13,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import NO_DIGEST, commands_in, decode_batch, trimmed_value, trimmed_values
+from redpaxos.paxos.batch import NO_DIGEST, commands_in, decode_batch, is_reduced, trimmed_value, trimmed_values
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.tombstones import is_compacted
 from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand, Part, Trim
+from redpaxos.simulation.checkers.reduced_slots import is_reduced_form
 from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, ReferenceReplica
 from redpaxos.simulation.world.trace import render
 from redpaxos.tracing.ladder import describe_value
@@ -115,6 +116,9 @@ class Group:
         """Return whether this is the slot's chosen value. A trimmed command may carry a digest instead of its value."""
         if value == self.slots[number].value:
             return True
+        if is_reduced(value):
+            entries = [entry for entry in self.entries if entry.slot == number]
+            return bool(entries) and is_reduced_form(value, self.slots[number].value, entries, self.first_revision)
         # `first_revision` is 1 until the first trim, and only an executed slot can have been trimmed.
         may_be_trimmed = number < self.chosen_through and self.first_revision != 1
         is_right_form = self._is_compacted_form if is_compacted(value) else self._is_trimmed_form

@@ -28,6 +28,7 @@ from redpaxos.paxos.storage.records import (
     PeerStore,
     Promised,
     Record,
+    ReducedThrough,
     RoundUsed,
     Truncated,
     Voted,
@@ -306,6 +307,8 @@ def _queries(records: Iterable[Record]) -> Iterator[tuple[str, ...]]:
             case Truncated():
                 yield "accepted", record.group
                 yield "learned", record.group
+            case ReducedThrough():
+                yield "reduced", record.group
             case PeerStore():
                 yield ("peers",)
             case Marked():
@@ -341,6 +344,8 @@ def _read(storage: Storage, query: tuple[str, ...]) -> object:
             return storage.learned(group, 0, END_SLOT), storage.learned_end(group), storage.truncated(group)
         case ("executed", group, command_id):
             return storage.revision_of(group, command_id)
+        case ("reduced", group):
+            return storage.reduced_end(group)
         case ("marks",):
             return storage.marks()
         case _:

@@ -8,6 +8,13 @@ _ACCEPTOR = "tests/unit/consensus/test_acceptor.py::"
 _STANDALONE = "tests/unit/consensus/test_standalone_acceptor.py::"
 _PURGE = "tests/unit/replica/test_purge.py::"
 _BEHIND = _PURGE + "test_a_replica_that_is_behind_does_not_execute_what_is_left_and_gets_the_same_revisions"
+_REDUCER = "tests/unit/replica/test_reducer.py::"
+_ONLY_ENTRIES = _REDUCER + "test_a_truncated_slot_keeps_only_its_entries"
+_BEHIND_REDUCED = _REDUCER + "test_a_replica_that_is_behind_takes_the_entries_of_a_reduced_slot_and_needs_a_snapshot"
+_REPAIR = "tests/unit/scrub/test_repair.py::"
+_PAGES = "tests/storage/test_space.py::test_smaller_rows_free_their_pages"
+_SAME_ENTRIES = "every node serves the same entries"
+_FREED = "the space of dropped values is reused"
 _KNOWN = "truncation: what is gone was chosen, and somebody has what it did"
 _DURABLE = "durability: acknowledged entries survive the tolerated number of lost disks"
 
@@ -103,7 +110,7 @@ MUTANTS = (
     Mutant(
         "a replica executes a compacted slot",
         "CatchingUpLearner._learn_from",
-        "is_compacted(ballot_and_value[1])",
+        "is_compacted(value)",
         "False",
         _KNOWN,
         _BEHIND,
@@ -227,5 +234,109 @@ MUTANTS = (
         "self._truncate(group, slot)",
         _KNOWN,
         "tests/storage/test_contract.py::test_truncation_removes_votes_and_slots_without_entries",
+    ),
+    Mutant(
+        "a slot is reduced before it is truncated",
+        "Reducer.next_records",
+        "slot.slot < end_slot",
+        "True",
+        _KNOWN,
+        _REDUCER + "test_a_slot_that_a_restart_may_replay_stays_whole",
+    ),
+    Mutant(
+        "a partly trimmed slot is reduced",
+        "Reducer.next_records",
+        "slot.first_revision >= horizon.first_revision",
+        "True",
+        _SAME_ENTRIES,
+        _REDUCER + "test_a_partly_trimmed_slot_is_left_to_the_trim",
+    ),
+    Mutant(
+        "slots are reduced before the upgrade is finalized",
+        "Purge._reduce_slots",
+        "self._reduces_slots",
+        "True",
+        "the previous release can read a store until the upgrade is finalized",
+        _REDUCER + "test_older_slots_are_reduced_once_the_upgrade_is_finalized",
+    ),
+    Mutant(
+        "a slot is reduced though its ids do not account for its entries",
+        "reduced",
+        "len(revisions) - dropped_count != learned.command_count",
+        "False",
+        _SAME_ENTRIES,
+        _REDUCER + "test_nothing_is_dropped_unless_the_ids_account_for_every_entry",
+    ),
+    Mutant(
+        "a reduced slot has its appends at other indexes",
+        "reduced",
+        "[action if is_kept(action) else _PLACEHOLDER for action in batch.actions]",
+        "list(filter(is_kept, batch.actions))",
+        _SAME_ENTRIES,
+        _ONLY_ENTRIES,
+    ),
+    Mutant(
+        "a reduced slot loses the checksum of its chosen value",
+        "reduced",
+        "chosen_checksum(learned.value, batch)",
+        "None",
+        _SAME_ENTRIES,
+        _ONLY_ENTRIES,
+    ),
+    Mutant(
+        "a trim makes a reduced slot executable",
+        "without_values",
+        "is_reduced(learned.value)",
+        "False",
+        _KNOWN,
+        _REDUCER + "test_a_reduced_slot_stays_reduced_when_it_is_partly_trimmed",
+    ),
+    Mutant(
+        "a replica executes a reduced slot",
+        "CatchingUpLearner._learn_from",
+        "is_reduced(value)",
+        "False",
+        _KNOWN,
+        _BEHIND_REDUCED,
+    ),
+    Mutant(
+        "a reduced slot is sent without its numbering",
+        "CatchingUpLearner._answer",
+        "is_reduced(record.value)",
+        "False",
+        _KNOWN,
+        _BEHIND_REDUCED,
+    ),
+    Mutant(
+        "a reduced value becomes a vote",
+        "Repair._vote_from_learned",
+        "not _may_be_purged(copy, row) and (not is_reduced(row.value))",
+        "not _may_be_purged(copy, row)",
+        "one value is chosen for each slot",
+        _REPAIR + "test_a_reduced_value_never_becomes_a_vote",
+    ),
+    Mutant(
+        "a reduced copy is stored where a restart replays it",
+        "Repair._take_learned",
+        "is_reduced(row.value)",
+        "False",
+        _KNOWN,
+        _REPAIR + "test_a_row_that_is_repaired_with_a_reduced_copy_is_never_replayed",
+    ),
+    Mutant(
+        "a trimmed or reduced row keeps its page",
+        "Database._update",
+        "self._key_of(table)",
+        "'checksum'",
+        _FREED,
+        _PAGES,
+    ),
+    Mutant(
+        "rows below the reduced end are not repacked",
+        "Database._advance_reduced_end",
+        "record.repacks",
+        "False",
+        _FREED,
+        _PAGES,
     ),
 )

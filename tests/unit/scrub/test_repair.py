@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import compacted, without_values
+from redpaxos.paxos.batch import compacted, reduced, without_values
 from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.errors import UnrepairableError
 from redpaxos.paxos.groups import LOG
@@ -206,3 +206,29 @@ def test_a_row_that_is_compacted_here_waits_for_a_compacted_copy():
     repair.take("a2", replace(PURGED_COPY, horizon=own))
     keep(store, repair.take("a3", replace(COMPACTED_COPY, horizon=own)))
     assert repair.expired().send_local == (DamageRepaired(LEARNED),)
+
+
+def reduced_copy():
+    row = replace(ROW, value=batch(BLUE, BLUE), new_ids=((BLUE.id, 1),))
+    store = empty_store()
+    store.write([row], sync=True)
+    return replace(COPY, row=LearnedRow(CHOSEN, reduced(row, store), 1, 1), truncated_end=1)
+
+
+def test_a_reduced_value_never_becomes_a_vote():
+    repair, _ = asking(VOTE)
+    effects = repair.take("a2", reduced_copy())
+    assert (effects.persist, said(effects)) == ((), [AskCopy(LOG, 0, wants_vote=True)])
+
+
+def test_a_vote_whose_slot_the_others_have_reduced_waits_for_its_truncation():
+    repair, store = asking(VOTE)
+    answer_always(repair, [(name, copy) for name in MEMBERS for copy in (reduced_copy(), NO_VOTE)])
+    store.write([Truncated(LOG, 1)], sync=True)
+    assert repair.expired().send_local == (DamageRepaired(VOTE),)
+
+
+def test_a_row_that_is_repaired_with_a_reduced_copy_is_never_replayed():
+    repair, store = asking(LEARNED)
+    keep(store, repair.take("a2", reduced_copy()))
+    assert (store.learned(LOG, 0, 0)[0].value, store.truncated(LOG)) == (reduced_copy().row.value, 1)

@@ -1,0 +1,36 @@
+"""Simulated clusters keep one log and one state while they drop refused appends."""
+
+from collections import Counter
+
+import pytest
+
+from tests.mutations.catalogue.all import BY_NAME
+from tests.mutations.mutant import mutated
+from tests.simulation.reduced_slots import run_checked
+
+pytestmark = pytest.mark.slow
+
+
+def test_reduced_slots_are_written_fetched_and_used_in_repairs():
+    counts = Counter()
+    for seed in range(200):
+        result, written = run_checked(seed)
+        assert result.violation is None, result.report()
+        counts += written
+        if seed >= 12 and counts.keys() == {"Purged", "Learned", "Repaired"}:
+            return
+    pytest.fail(f"the runs wrote only {counts}")
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "a slot is reduced before it is truncated",
+        "a reduced slot has its appends at other indexes",
+        "a reduced slot loses the checksum of its chosen value",
+        "a replica executes a reduced slot",
+    ],
+)
+def test_the_runs_catch_a_mutant(name):
+    with mutated(BY_NAME[name]):
+        assert any(run_checked(seed)[0].violation for seed in range(60))
