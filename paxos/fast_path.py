@@ -25,6 +25,7 @@ from redpaxos.paxos.messages.wire import Accept, Accepted, Call, ResultKind, Res
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.operations import OperationHandler
+from redpaxos.paxos.requests.restore_gate import RestoreGate
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.values import SLOW_VALUE_BYTES
@@ -49,6 +50,7 @@ class LeaderFastPath:
         self._roles = roles
         self._operations = roles.role(OperationHandler)
         self._commands = roles.role(CommandHandler)
+        self._restore_gate = roles.role(RestoreGate)
         # A replica without state has no watches.
         self._watchers = next((role.watchers for role in roles.roles if isinstance(role, WatchTrigger)), None)
         self._proposer = roles.role(LogProposer)
@@ -83,6 +85,8 @@ class LeaderFastPath:
             return message.ballot == self._accept.ballot and message.last_slot < self._learner.next_slot
         # The fast path has only one proposal in flight.
         if not isinstance(message, Request) or self._awaited is not None:
+            return False
+        if self._restore_gate.is_active:
             return False
         if self._cluster_id.is_awaited or self._releases.executed < self._releases.cluster:
             # The proposer holds a batch back for the cluster's id, or adds an `Upgrade` to it.

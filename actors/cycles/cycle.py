@@ -54,6 +54,7 @@ from redpaxos.paxos.messages.repeats import PERIODIC
 from redpaxos.paxos.messages.rollback_detection import StoreBehind
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskReport, Report
 from redpaxos.paxos.releases import TRIM_RELEASE
+from redpaxos.paxos.requests.restore_gate import RestoreGate
 from redpaxos.paxos.role_group import STEADY, RoleGroup
 from redpaxos.paxos.rollback_detection.detector import RollbackDetector
 from redpaxos.paxos.settings import shared_values
@@ -89,6 +90,8 @@ class Cycle:
         self.is_start_aborted = False
         # The log's roles. Empty until the actor has started.
         self._log = RoleGroup(self._node, ())
+        # One of those roles, which sees the requests for every group first. An acceptor has none.
+        self._restore_gate: RestoreGate | None = None
         # The roles of each active decree.
         self._decrees = ActiveGroups()
         self._timers = Timers(wiring.mailbox, wiring.random, wiring.timers)
@@ -271,6 +274,7 @@ class Cycle:
     def _begin(self) -> None:
         """Create and start the log's roles."""
         self._log = self.make_role_group(LOG)
+        self._restore_gate = next((role for role in self._log.roles if isinstance(role, RestoreGate)), None)
         self._dispatch(LOG, self._node, Begin())
         self._scrub_driver.begin()
         # The actor sends itself a message, whose arrival shows that it is allowed to publish. Before release 4, a clone
@@ -371,6 +375,11 @@ class Cycle:
             if isinstance(message, _ActorMessage):
                 self._handle_actor_message(group, source, message)
                 return
+        gate = self._restore_gate
+        declined = gate.decline(group, source, message) if gate is not None and gate.is_active else None
+        if declined is not None:
+            self._collect(group, declined)
+            return
         role_group = self._log if group == LOG else self._decrees.find(group)
         if role_group is None:
             self._open_decree(group, source, message)
@@ -454,7 +463,8 @@ class Cycle:
         outbox = self._outbox
         outbox.records += effects.persist
         if effects.announce or effects.save:
-            outbox.announcements += effects.announce
+            gate = self._restore_gate
+            outbox.announcements += gate.visible(effects.announce) if gate and gate.is_active else effects.announce
             self._snapshot_parts += effects.save
         for send in effects.send:
             outbox.sends.append((group, send))

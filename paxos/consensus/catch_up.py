@@ -6,7 +6,8 @@ docs/internals/protocol.md#catch-up.
 
 Other nodes may have truncated the missing slots, so that only a snapshot contains their effect. The learner then stops
 and reports the gap. They may also have trimmed the log, which removes the ids of old commands. A page then includes
-each slot's *numbering*, the revision of each command, because a node without those ids cannot detect duplicates.
+each slot's *numbering*, the revision of each command, because a node without those ids cannot detect duplicates. A node
+without state always needs numberings, because it cannot know which commands a restore skips.
 """
 
 from typing import assert_never, get_args
@@ -31,6 +32,7 @@ from redpaxos.paxos.messages.wire import (
     Vote,
     VotesPage,
 )
+from redpaxos.paxos.releases import RESTORE_GATE_RELEASE
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.storage.truncated_slots import assign_slots, find_truncated_slots
@@ -60,6 +62,7 @@ class CatchingUpLearner(Learner):
         super().__init__(group, context, store_reader)
         self._store_reader = store_reader
         self._skips_truncated = skips_truncated
+        self._releases = context.releases
         # Slots below this are learned only from pages with numberings, because this node lacks ids that affect them.
         self._numbered_end = store_reader.horizon(group).end_slot if group == LOG else 0
         # Nodes that are ahead of this one, most recent first. They are tried in turn, so a dead one costs one timeout.
@@ -110,7 +113,14 @@ class CatchingUpLearner(Learner):
 
     def is_up_to_date(self) -> bool:
         """Return whether this learner has learned every slot that it is aware of."""
+        if self._skips_truncated and self._needs_numbering():
+            return False
         return not self._tallies and max(self.known_end, self._numbered_end) <= self.next_slot
+
+    def _needs_numbering(self) -> bool:
+        """Return whether this node cannot compute the revisions of the next slot."""
+        may_miss_restore = self._skips_truncated and self._releases.cluster >= RESTORE_GATE_RELEASE
+        return may_miss_restore or self.next_slot < self._numbered_end
 
     def settle(self, slot: int) -> None:
         """Advance past a slot whose votes were counted by the leader's fast path (paxos/fast_path.py)."""
@@ -136,7 +146,7 @@ class CatchingUpLearner(Learner):
 
     def _deliver_chosen(self) -> Effects:
         """Deliver the slots whose votes or decisions have arrived, unless the next slot needs a numbering."""
-        return NOTHING if self.next_slot < self._numbered_end else super()._deliver_chosen()
+        return NOTHING if self._needs_numbering() else super()._deliver_chosen()
 
     def _note_chosen_end(self, source: str, chosen_through: int) -> Effects:
         """Record that `source` reports every slot below `chosen_through` as chosen."""
@@ -187,7 +197,7 @@ class CatchingUpLearner(Learner):
         return self._ask_acceptors() + everyone
 
     def _ask_for_page(self, node: str) -> Effects:
-        return sending(node, AskChosen(self.next_slot, wants_numberings=self.next_slot < self._numbered_end))
+        return sending(node, AskChosen(self.next_slot, wants_numberings=self._needs_numbering()))
 
     def _ask_acceptors(self) -> Effects:
         """Request the acceptors' votes for the missing slots, up to the last slot for which tallies are kept."""
@@ -238,7 +248,7 @@ class CatchingUpLearner(Learner):
     def _handle_chosen_page(self, source: str, page: ChosenPage) -> Effects:
         """Learn the slots in another learner's page, and continue fetching if that learner has more."""
         former_next_slot = self.next_slot
-        if page.horizon is None and self.next_slot < self._numbered_end:
+        if page.horizon is None and self._needs_numbering():
             # The page has no numberings, so it answers an earlier request.
             return NOTHING
         effects = NOTHING

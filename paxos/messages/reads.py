@@ -29,8 +29,8 @@ class Answer(Struct, frozen=True, array_like=True, tag=28, gc=False):
 
     If `known` is false and `body` is empty, another node might have the result. If `known` is false and `body` is not
     empty, `body` says why the query failed: the machine does not exist, or cannot answer. If the read is waiting for a
-    replicated class, `delay` says why. `needed_bytes` is the size of a result that the node withheld because it exceeds
-    the client's `room_bytes`.
+    replicated class or a restore, `delay` says why. `needed_bytes` is the size of a result that the node withheld
+    because it exceeds the client's `room_bytes`.
     """
 
     number: Slot
@@ -39,6 +39,16 @@ class Answer(Struct, frozen=True, array_like=True, tag=28, gc=False):
     end_slot: Slot = 0
     delay: str = ""
     needed_bytes: Slot = 0
+
+
+RESTORING = "a backup is being restored into this cluster"
+"""The reason why a request has to wait until a restore has finished."""
+
+RESTORE_NOTICE = Answer(0, known=False, body=b"", delay=RESTORING)
+"""Notifies a client that a node has declined one of its requests because of a restore. Since release 9.
+
+No request has the number 0, so older clients ignore the notice.
+"""
 
 
 class ConfirmLeader(Struct, frozen=True, array_like=True, tag=29, gc=False):

@@ -2,6 +2,7 @@
 
 replica            executes each chosen slot in order, and each command id once
 appender           turns commands into entries, and checks their ids and conditions, and assigns versions
+restores           tracks the restore of a backup, and keeps the commands of clients out of it
 snapshots          saves the replica's state periodically, and restores it after a restart
 executor           applies the operations of sessions to the state machines
 digests            checksums of the log, the results and the state, compared with the majority's

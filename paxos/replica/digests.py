@@ -39,6 +39,10 @@ _SHORT_STATE_BITS = 22
 _RAISED_PREFIX = b"\xffraised\0"
 
 
+def _seed(first_revision: int) -> int:
+    return zlib.crc32(b"%d" % first_revision)
+
+
 class Digests:
     """The digests of one replica, and the slot up to which they have matched the majority's."""
 
@@ -78,12 +82,17 @@ class Digests:
         if self.of_log is None:
             if not any(type(action) is Upgrade and action.release >= CHECKSUM_RELEASE for action in batch.actions):
                 return
-            self.of_log = zlib.crc32(b"%d" % learned.first_revision)
+            self.of_log = _seed(learned.first_revision)
             self._log_start_slot = learned.slot
         if learned.command_count:
             checksum = chosen_checksum(learned.value, batch)
             entries = b"%d %d %d;" % (learned.first_revision, learned.command_count, checksum)
             self.of_log = zlib.crc32(learned.notes, zlib.crc32(entries, self.of_log))
+
+    @property
+    def has_entries(self) -> bool:
+        """Whether the log has ever had an entry. Before CHECKSUM_RELEASE that is unknown, and this is true."""
+        return self.of_log != _seed(first_revision=1)
 
     def after(self, slot: int) -> int:
         """Return the digest that was taken after this slot, or 0 if the slot requested no digest or is too old."""

@@ -9,6 +9,7 @@ early_decisions    remembers decisions that arrived before their published propo
 decrees            decides write-once named values, and lists their names
 key_expiry         expires keys that have a time to live
 backups            serves the pages of a backup, and loads a backup's log
+restore_gate       keeps clients away from a partly restored backup
 retention          trims old entries from the log, on request or according to the settings
 retention_poll     asks the nodes that can lead for their retention settings
 byte_limit         measures which entries `retention_bytes` keeps

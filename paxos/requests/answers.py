@@ -3,9 +3,10 @@
 from collections.abc import Callable
 
 from redpaxos.paxos.effects import NOTHING, Effects, Send
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, NO_KEYS
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.codec import FRAME_BYTES
-from redpaxos.paxos.messages.reads import Answer, Read
+from redpaxos.paxos.messages.reads import RESTORING, Answer, Read
 from redpaxos.paxos.replica.executor import Executor
 
 _BODY_BYTES = FRAME_BYTES - 1024
@@ -73,6 +74,16 @@ def cannot_answer(callers: list[Caller]) -> Effects:
     if not callers:
         return NOTHING
     return Effects(send=tuple(Send(source, Answer(number, known=False, body=b"")) for source, number in callers))
+
+
+def during_restore(client: str, number: int) -> Send:
+    """Return the response to a query or a watch that would see a partly restored backup. Its client retries."""
+    return Send(client, Answer(number, known=False, body=b"", delay=RESTORING))
+
+
+def is_probe(read: Read) -> bool:
+    """Return whether a read only checks for a leader and a quorum, as health checks and a resumed restore do."""
+    return read.machine == KEY_VALUE and read.question == NO_KEYS
 
 
 def no_such_machine(read: Read) -> Answer:

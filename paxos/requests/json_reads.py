@@ -22,8 +22,9 @@ from msgspec import Raw, Struct
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Announcement, Effects, StartTimer, merge_effects, sending_local
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Deposed, Elected, Expired, JsonRead
+from redpaxos.paxos.messages.local import Deposed, Elected, Expired, JsonRead, RestoreBegan
 from redpaxos.paxos.messages.log import IdPosition, LookUpId, SelectedPage
+from redpaxos.paxos.messages.reads import RESTORING
 from redpaxos.paxos.messages.wire import OVERLOADED
 from redpaxos.paxos.published.announcements import chosen_texts
 from redpaxos.paxos.published.channels import reply_channel
@@ -32,7 +33,7 @@ from redpaxos.paxos.requests.queries import ConfirmEnd, EndConfirmed
 from redpaxos.paxos.requests.selections import PageReader
 from redpaxos.paxos.storage.reader import StoreReader
 
-JsonReadMessage = JsonRead | EndConfirmed | Elected | Deposed | Expired
+JsonReadMessage = JsonRead | EndConfirmed | Elected | Deposed | RestoreBegan | Expired
 
 NEXT_READ = "next published read"
 
@@ -112,7 +113,8 @@ def _reply(read: JsonRead, answer: _Page | _StreamPage | _Refusal | _Lookup) -> 
     return Effects(announce=(Announcement(reply_channel(read.reply), msgspec.json.encode(answer)),))
 
 
-def _refuse(read: JsonRead, reason: str) -> Effects:
+def refuse_read(read: JsonRead, reason: str) -> Effects:
+    """Reject a published read or lookup."""
     if read.lookup:
         return _reply(read, _Lookup(lookup=read.lookup, reason=reason, id=read.id))
     return _reply(read, _Refusal(read=read.selection.position, reason=reason, stream=read.selection.stream, id=read.id))
@@ -155,6 +157,8 @@ class JsonReadHandler:
             case Deposed():
                 self._is_leader = False
                 return self._refuse_due(inf, _NO_LEADER)
+            case RestoreBegan():
+                return self._refuse_due(inf, f"unknown: {RESTORING}")
             case Expired():
                 if message.timer != NEXT_READ:
                     return NOTHING
@@ -166,9 +170,9 @@ class JsonReadHandler:
 
     def _add(self, read: JsonRead) -> Effects:
         if not self._is_leader:
-            return _refuse(read, _NO_LEADER)
+            return refuse_read(read, _NO_LEADER)
         if self._waiting_count >= _WAITING_COUNT or len(self._waiting.get(read.reply, ())) >= _WAITING_COUNT_PER_NAME:
-            return _refuse(read, _NO_ROOM)
+            return refuse_read(read, _NO_ROOM)
         self._last_number += 1
         deadline = self._time.milliseconds + 1000 * self._settings.request_timeout_seconds
         self._waiting.setdefault(read.reply, deque()).append(_WaitingRead(read, self._last_number, deadline))
@@ -188,7 +192,7 @@ class JsonReadHandler:
         refusals = []
         for name, queue in list(self._waiting.items()):
             while queue and queue[0].deadline_milliseconds <= milliseconds:
-                refusals.append(_refuse(self._take(name), reason))
+                refusals.append(refuse_read(self._take(name), reason))
         return merge_effects(refusals)
 
     def _serve_next(self) -> Effects:

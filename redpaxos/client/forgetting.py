@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.decrees import (
     ListedDecree,
 )
 from redpaxos.paxos.messages.log import LogStart, TrimLog
-from redpaxos.paxos.messages.wire import WireMessage
+from redpaxos.paxos.messages.wire import ReadLog, WireMessage
 from redpaxos.paxos.releases import TRIM_RELEASE
 from redpaxos.rpc.connection import PAUSE_SECONDS, Connection
 from redpaxos.rpc.engine import Engine
@@ -74,8 +74,37 @@ def _can_begin_at(log: LogStart, revision: int, *, is_beginning: bool) -> bool:
     return is_done or revision <= log.end_revision
 
 
+async def _await_restore(engine: Engine, timeout: float) -> None:
+    """Wait while a backup is being restored, or raise NotDoneError.
+
+    Acceptors list and forget decrees, and do not know of a restore. They need no proposer, so if none responds, the
+    caller may continue.
+    """
+    loop = engine.loop
+    connection = engine.connection
+    deadline = loop.now + timeout
+    while True:
+        leader = engine.leaders.leader
+        request = ReadLog(next(connection.numbers), END_SLOT)
+        until = min(deadline, loop.now + min(_ATTEMPT_SECONDS, timeout / 4))
+        if await connection.ask(leader.node if leader else PROPOSERS, request, until):
+            return
+        if not connection.awaits_restore:
+            if leader is None:
+                return
+            engine.leaders.suspect(leader)
+        elif loop.now >= deadline:
+            raise connection.silence("the decrees could not be listed in time")
+
+
 def list_decrees(
-    thread: ClientThread, prefix: str, find: Callable[..., object], timeout: float, release: int = TRIM_RELEASE
+    thread: ClientThread,
+    prefix: str,
+    find: Callable[..., object],
+    timeout: float,
+    release: int = TRIM_RELEASE,
+    *,
+    awaits_restore: bool = True,
 ) -> Iterator[tuple[str, bool]]:
     """Yield the name of each decided decree in order, and whether it is forgotten. `timeout` applies to each name.
 
@@ -85,6 +114,8 @@ def list_decrees(
     budget = TimeBudget(timeout)
     # Raises RejectedError if the cluster version is older than `release`.
     thread.require_release(release, "listing decrees", timeout)
+    if awaits_restore:
+        thread.run(_await_restore, thread.engine, budget.left)
     after: str | None = ""
     while after is not None:
         # The response echoes the number, so a random number matches it to this request.

@@ -16,6 +16,7 @@ The caller's side
     log_reader   reads the log, page by page
     selection_reader  reads one stream, or the log by prefix or time
     outages      retries a read that has no time limit
+    restores     the error for an operation during the restore of a backup
 
 The engine, which has no thread, lock or clock of its own, so that the simulator can run it too
     engine       assembles the parts

@@ -23,6 +23,7 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import RegisterStore
+from redpaxos.paxos.messages.reads import RESTORE_NOTICE, RESTORING
 from redpaxos.paxos.messages.wire import (
     AskReport,
     Call,
@@ -59,6 +60,9 @@ Listener: TypeAlias = Callable[[str, WireMessage], object]
 
 PAUSE_SECONDS = 0.05
 """The delay before retrying a message that could not be sent."""
+
+# A notice of a restore explains timeouts for this long, which exceeds the time between two attempts of any request.
+_NOTICE_SECONDS = 3.0
 
 LEADERS = "leaders"
 RESULTS = "results"
@@ -110,6 +114,12 @@ class Connection:
         # Drops frames that the network duplicates, so that no response is counted twice.
         self._duplicate_filter = DuplicateFilter()
         self._listeners: dict[Hashable, dict[Listener, None]] = {}
+        self._restore_noticed_at = -math.inf
+
+    @property
+    def awaits_restore(self) -> bool:
+        """Whether a node has just declined a request because a backup is being restored."""
+        return self.loop.now - self._restore_noticed_at < _NOTICE_SECONDS
 
     async def ask(
         self,
@@ -198,6 +208,8 @@ class Connection:
         """Explain why no response arrived: return the transport's last error, or else advice on what to check."""
         if self.last_error:
             return self.last_error
+        if self.awaits_restore:
+            return f"{RESTORING}; retry when redpaxos status shows that the restore has finished"
         if self.other_cluster is None:
             return f"redpaxos status shows if a quorum is up; if no node answers, {CHECK_NAME_AND_SECRET}"
         other = f"the id {self.other_cluster.id}" if self.other_cluster.id else "no id"
@@ -219,7 +231,8 @@ class Connection:
 
     def unknown_outcome(self, what: str, request_id: str = "") -> OutcomeUnknownError:
         """Return the error for a call that may have reached the cluster but got no response."""
-        problem = what if self.other_cluster is None else f"{what}; {self.why_silent()}"
+        is_explained = self.other_cluster is not None or self.awaits_restore
+        problem = f"{what}; {self.why_silent()}" if is_explained else what
         return OutcomeUnknownError(f"{problem} ({self.where})", request_id)
 
     def listen(self, topic: Hashable, listener: Listener) -> None:
@@ -263,6 +276,8 @@ class Connection:
             if is_logged:
                 self._log_message(envelope.source, group_message.group, group_message.message)
             topic = topic_of(group_message.group, group_message.message)
+            if topic == RESTORE_NOTICE.number and group_message.message == RESTORE_NOTICE:
+                self._restore_noticed_at = self.loop.now
             for listener in tuple(self._listeners.get(topic, ())):  # A copy, because a listener may stop listening.
                 listener(envelope.source, group_message.message)
 

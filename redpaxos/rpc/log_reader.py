@@ -402,7 +402,14 @@ class LogReader:
             # A program that repeatedly reads a sole surviving node waits long only the first time.
             has_just_waited = time.monotonic() - self._unconfirmed_at < _QUORUM_SECONDS
             seconds = min(timeout, PAGE_SECONDS if has_just_waited else _QUORUM_SECONDS)
+        budget = TimeBudget(timeout)
         page = self._thread.run(self._reads.confirmed_page, request, node, seconds)
+        # During a restore the quorum exists. Only a node that lags would respond without it, with an empty log.
+        connection = self._thread.engine.connection
+        while page is None and connection.awaits_restore:
+            if not budget.left:
+                raise connection.silence(f"the log could not be read within {timeout} s")
+            page = self._thread.run(self._reads.confirmed_page, request, node, min(budget.left, _QUORUM_SECONDS))
         self._unconfirmed_at = time.monotonic() if page is None else -math.inf
         if page is None and needs_quorum:
             advice = "redpaxos status shows which nodes are down"

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from redpaxos.errors import ForgottenError, NotDoneError, RejectedError, TrimmedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Range, encode
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, NO_KEYS
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.log import (
     IdPosition,
@@ -63,8 +63,6 @@ _UNLIMITED_ANSWER_BYTES = 256 * 1024
 """The minimum reservation for a response that nodes send regardless of size: a log page, or any before ROOM_RELEASE."""
 _SLOW_BYTES_PER_SECOND = 4 * 1024 * 1024
 """A read extends its timeout by the time that the other responses in flight would take at this rate."""
-_NO_KEYS = encode(Range("", limit=0))
-"""The cheapest query, for a read that is needed only for its quorum confirmation. Every release supports it."""
 
 
 class Reads:
@@ -355,7 +353,7 @@ class Reads:
             response = await connection.ask(node, message, until, accept=note_incarnation)
             return response[1] if response is not None else None
 
-        answer = await ask(Read(next(connection.numbers), KEY_VALUE, _NO_KEYS, linearizable=True))
+        answer = await ask(Read(next(connection.numbers), KEY_VALUE, NO_KEYS, linearizable=True))
         # A node without a key-value store reports that in the body, but only after the quorum has confirmed the read.
         is_confirmed = isinstance(answer, Answer) and (answer.known or bool(answer.body))
         if not is_confirmed:

@@ -68,7 +68,7 @@ def test_data_outlives_an_interrupted_restore_and_the_loss_of_two_nodes(start, t
     with patch.object(restore, "_verify", side_effect=NotDoneError("no answer")):
         assert run("restore", FORMAT_1).exit_code == 5
     with pytest.raises(RejectedError, match="being restored"):
-        client.kv.put("early", "")
+        client.kv.put("early", "", timeout=2)
     assert "not finished" in said(run("backup", tmp_path / "part"))
     assert (
         run("restore", FORMAT_1).stdout
@@ -142,10 +142,17 @@ def test_a_survivor_saves_learned_or_voted_values_and_names_omitted_machines(red
 def test_verification_detects_a_decree_that_a_client_decided_meanwhile(start):
     """Starts a node as a process, and waits until its cluster has finalized its version."""
     _, client, run = start("meddled")
-    with patch("redpaxos.admin.backup.restore._Loader._load_log", side_effect=NotDoneError("no answer")):
-        run("restore", FORMAT_1)
-    client.decide("primary", "other")
-    assert "differs from the backup at decree 'primary'" in said(run("restore", FORMAT_1))
+    check = restore._restoration  # noqa: SLF001
+
+    def decide_after_check(*arguments):
+        restoration = check(*arguments)
+        # The backup lacks the first of these, so that one is harmless.
+        client.decide("another", "other")
+        client.decide("primary", "other")
+        return restoration
+
+    with patch.object(restore, "_restoration", decide_after_check):
+        assert "differs from the backup at decree 'primary'" in said(run("restore", FORMAT_1))
 
 
 def test_keys_written_with_a_ttl_expire(start):

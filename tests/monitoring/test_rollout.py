@@ -125,8 +125,9 @@ def test_a_member_whose_disk_stalls_is_named_although_its_proposer_answers(clust
     await_ready(cluster, "n3")
 
 
-def test_a_cluster_with_an_unfinished_restore_is_unhealthy(cluster):
-    with cluster.client() as client:
+def test_a_cluster_with_an_unfinished_restore_is_unhealthy(redis_server, tmp_path):
+    with Cluster(redis_server, tmp_path, ("n1",), "restored") as cluster, cluster.client() as client:
+        cluster.start(options=HTTP)
         client.kv.delete("nothing", timeout=20)
         eventually(lambda: f"version is 0.{RELEASE}" in run(cluster, "status")[1])
         client.kv.submit(Restore("backup", 0, revision=10**9), timeout=20).result()

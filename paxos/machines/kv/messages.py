@@ -511,3 +511,7 @@ def decode_command(body: bytes) -> KeyValueCommand | None:
         return command_decoder.decode(body)
     except DECODING_ERRORS:
         return None
+
+
+NO_KEYS = encode(Range("", limit=0))
+"""The cheapest query, for a read that is needed only for its quorum confirmation. Every release supports it."""

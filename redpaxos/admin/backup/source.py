@@ -169,7 +169,9 @@ class Source(State):
         learned = (decree for decree, _ in self._stored(self.node))
         known = next(learned, None)
         # Require only release 1, so that a backup does not have to wait for an upgrade to be finalized.
-        listed = list_decrees(thread_of(self._client), prefix="", find=find, timeout=self._timeout, release=1)
+        listed = list_decrees(
+            thread_of(self._client), prefix="", find=find, timeout=self._timeout, release=1, awaits_restore=False
+        )
         for name, is_forgotten in listed:
             while known is not None and known.name < name:
                 known = next(learned, None)

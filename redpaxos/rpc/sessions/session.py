@@ -21,12 +21,14 @@ from redpaxos.errors import CLOSED, CommandRaisedError, NotDoneError, RejectedEr
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.raised import Raised
+from redpaxos.paxos.messages.reads import RESTORING
 from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results
 from redpaxos.paxos.replica.sessions import TOO_MANY_KEPT_RESULTS
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.paxos.values import MAX_OPERATION_COUNT, CloseSession, OpenSession, Operations
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, leads
+from redpaxos.rpc.restores import RestoringError, rejection
 from redpaxos.rpc.sessions.backlog import PendingOperation, SessionBacklog
 from redpaxos.rpc.sessions.deadlines import DeadlineTimer
 from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
@@ -395,7 +397,7 @@ class ClientSession:
         elif len(pending.attempts) == 1:
             # A rejection applies to one attempt only: a leader with more permissive settings may have accepted another.
             # An operation with several attempts is therefore resent until it times out.
-            self._end(pending, RejectedError(reason.decode(errors="replace")))
+            self._end(pending, rejection(reason.decode(errors="replace")))
 
     def _note_opened(self, result: Result) -> None:
         """Use the session that the leader has opened, if this is the first response to the current request."""
@@ -443,7 +445,7 @@ class ClientSession:
         if self._sessions.is_closed:
             return NotDoneError(CLOSED)
         if reason:
-            return NotDoneError(reason)
+            return RestoringError(reason) if self._refusal == RESTORING else NotDoneError(reason)
         return self._connection.silence(f"no leader accepted it within {pending.timeout} s")
 
     def _end(self, pending: PendingOperation, outcome: bytes | Exception) -> None:

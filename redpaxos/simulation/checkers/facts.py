@@ -190,7 +190,8 @@ class Group:
         batch = decode_batch(slot.value)
         first_revision = len(self.entries) + 1
         new_ids: list[tuple[str, int]] = []
-        for command in (as_append(action) for action in batch.actions if isinstance(action, LogCommand)):
+        commands = [as_append(action) for action in batch.actions if isinstance(action, LogCommand)]
+        for command in () if self._is_skipped(commands) else commands:
             revision = len(self.entries) + 1
             # The id is in the log already, and has not expired. A new or empty id gives 0, which is below every
             # revision.
@@ -210,11 +211,18 @@ class Group:
         # The ids of a decree are never queried, so replicas do not store them.
         written = () if is_decree(self.name) else tuple(new_ids)
         self.executions.append(Execution(first_revision, len(self.entries) + 1 - first_revision, written))
+        self.reference.has_entries = bool(self.entries)
         return self.reference.execute(number, batch)
+
+    def _is_skipped(self, commands: list[Append]) -> bool:
+        """Return whether a slot has a client's command during a restore, or a page of a backup out of its place."""
+        if any(command.time is None for command in commands):
+            return self.reference.is_closed_to_clients
+        return any(command.if_last_revision not in (None, len(self.entries)) for command in commands)
 
     def _add_entries(self, append: Append, number: int, batch: Batch) -> None:
         """Add an entry for each value of an accepted append, to the log and to its stream."""
-        time = batch.time
+        time = batch.time if append.time is None else append.time
         if self.entries and time < self.entries[-1].time:
             time = self.entries[-1].time
         for index, (value, stream) in enumerate(zip(append.values, streams_of(append), strict=True)):

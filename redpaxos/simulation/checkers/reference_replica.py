@@ -36,7 +36,7 @@ from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.releases import KEEP_RELEASE, RAISED_RELEASE, TTL_RELEASE
+from redpaxos.paxos.releases import KEEP_RELEASE, RAISED_RELEASE, RESTORE_GATE_RELEASE, TTL_RELEASE
 from redpaxos.paxos.replica.sessions import Session, Sessions
 from redpaxos.paxos.values import (
     Batch,
@@ -211,8 +211,11 @@ class ReferenceReplica:
         # The state machines after the last slot.
         self.machines: dict[str, Machine] = {name: make() for name, make in machines.items()}
         store = self.machines.get(KEY_VALUE)
+        # Whether the log has ever had an entry.
+        self.has_entries = False
         if isinstance(store, KeyValue):
             store.log_clock = lambda: self._clock
+            store.is_log_used = lambda: self.has_entries and self.release >= RESTORE_GATE_RELEASE
         # The store's quota, shared with the replicated classes.
         self._quota = (store if isinstance(store, KeyValue) else KeyValue()).quota
         for machine in self.machines.values():
@@ -292,6 +295,12 @@ class ReferenceReplica:
         else:
             self.ephemeral.tick(action.revision, self._clock)
             store.tick(action.revision, self._clock)
+
+    @property
+    def is_closed_to_clients(self) -> bool:
+        """Whether a restore keeps the commands of clients out of the log."""
+        store = self.machines.get(KEY_VALUE)
+        return isinstance(store, KeyValue) and store.is_restoring and self.release >= RESTORE_GATE_RELEASE
 
     def is_open(self, session: int) -> bool:
         """Return whether this session was opened and has not ended."""

@@ -11,7 +11,9 @@ from redpaxos.paxos.groups import FOUNDING, LOG
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     Deleted,
+    Restore,
     Written,
+    decode_command,
     result_decoder,
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
@@ -76,7 +78,8 @@ class RequestChecker:
     def _check_fencing(self, operation: ExecutedOperation) -> None:
         """Check that revisions rise, because clients use them as fencing tokens."""
         result = result_decoder.decode(operation.body)
-        if not isinstance(result, Written | Deleted):
+        # All steps of a restore have one revision.
+        if not isinstance(result, Written | Deleted) or isinstance(decode_command(operation.command), Restore):
             return
         # A delete that found no key gets no new revision.
         has_changed_store = isinstance(result, Written) or result.count > 0

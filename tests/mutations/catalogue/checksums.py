@@ -26,7 +26,7 @@ MUTANTS = (
     Mutant(
         "the log's hash ignores the revision at the upgrade",
         "Digests.add_slot",
-        'zlib.crc32(b"%d" % learned.first_revision)',
+        "_seed(learned.first_revision)",
         "0",
         "a node whose log differs stops",
         LOG + "test_entries_from_before_the_upgrade_count_by_their_number",

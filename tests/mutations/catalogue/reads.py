@@ -110,8 +110,8 @@ MUTANTS = (
     Mutant(
         "an answered question takes room for ever",
         "QueryHandler._answer",
-        "self._pending_bytes -= _query_bytes(read)\nif read.machine",
-        "if read.machine",
+        "self._pending_bytes -= _query_bytes(read)\nif self._executor",
+        "if self._executor",
         "progress: room is given back",
         READER + "test_answered_and_refused_reads_release_their_bytes",
     ),

@@ -43,7 +43,7 @@ MUTANTS = (
     Mutant(
         "a learner that has skipped ids takes a slot without its revisions",
         "CatchingUpLearner._deliver_chosen",
-        "self.next_slot < self._numbered_end",
+        "self._needs_numbering()",
         "False",
         "one log",
         SKIPS,
