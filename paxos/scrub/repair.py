@@ -207,7 +207,10 @@ class Repair:
         has_failed = attempt.has_copy or self._asked_stores(attempt) <= attempt.lacking
         self.damaged[damage] = failure_count if has_failed else 0
         if self.damaged[damage] >= FAILED_ATTEMPT_COUNT:
-            raise UnrepairableError(f"{DamageFound(damage)}, and no node has a copy to repair it: {REPLACE_ADVICE}")
+            raise UnrepairableError(
+                f"{DamageFound(damage)}, and no node has a copy to repair it: keep this directory, and first save the "
+                f"data (docs/backup.md#an-entry-is-damaged); if other nodes can continue, {REPLACE_ADVICE}"
+            )
 
     def _asked_stores(self, attempt: _Attempt) -> set[str]:
         """Return the other stores that could have a copy, among those known to this store."""

@@ -148,6 +148,7 @@ def test_replacing_a_member_is_advised_only_while_a_majority_votes(waiting):
     assert "member replace n3" in Health(known[:4]).missing(waiting)["n3"]
     reasons = Health(known[:2]).missing(waiting).values()
     assert [("replace" in reason, "restore a backup" in reason) for reason in reasons] == [(False, True)] * 2
+    assert all(reason.index("back up the survivors") < reason.index("restore") for reason in reasons)
 
 
 @pytest.mark.parametrize(("state_bytes", "is_full"), [(9743, False), (9744, True), (20_000, True)])

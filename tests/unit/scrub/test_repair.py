@@ -159,7 +159,7 @@ HOPELESS = [
 @pytest.mark.parametrize(("damage", "answers"), HOPELESS)
 def test_the_node_stops_if_no_copy_can_repair_the_row(damage, answers):
     repair, _ = asking(damage)
-    with pytest.raises(UnrepairableError, match="in slot 0 of 'log' is damaged"):
+    with pytest.raises(UnrepairableError, match=r"in slot 0 of 'log' is damaged.*keep this directory"):
         answer_always(repair, answers)
 
 
