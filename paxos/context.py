@@ -41,7 +41,7 @@ class CycleTime:
 
     def __init__(self) -> None:
         self.milliseconds = 0
-        # The same moment on the wall clock, which may jump. Only a proposer sets it, for the time of new entries.
+        # The same moment on the wall clock, which may jump. It is used only for the time of new entries.
         self.unix_milliseconds = 0
         # Until this time, other nodes' messages may be late, because they wait behind a burst of published requests.
         self.burst_until = 0.0

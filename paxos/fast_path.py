@@ -17,7 +17,6 @@ from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
-from redpaxos.paxos.consensus.upgrades import time_for_next_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, Send
 from redpaxos.paxos.messages.local import Chosen, Executed, JsonCommands, Message
@@ -41,7 +40,6 @@ class LeaderFastPath:
     """The fast path for the log's role group. The actor uses it only between event loop iterations."""
 
     def __init__(self, context: NodeContext, roles: RoleGroup) -> None:
-        self._context = context
         self._node = context.node
         self._quorum = context.quorum
         self._time = context.time
@@ -118,7 +116,7 @@ class LeaderFastPath:
         if isinstance(call, Call):
             value = encode_batch(ballot, call.actions, self._proposer.advance_clock())
         else:
-            time = time_for_next_batch(self._context)
+            time = self._proposer.majority_clock.time_for_next_batch()
             value = encode_batch(ballot, call.commands, self._proposer.advance_clock(), time)
         self._call = call
         # Nothing else is in flight, so the last field tells the acceptors that every slot below this one is chosen.

@@ -62,6 +62,8 @@ class Decision(Extensible, frozen=True, omit_defaults=True, repr_omit_defaults=T
     def time(self) -> datetime | None:
         """Return when the entry was appended, in UTC, by the leader's clock. Times never decrease along the log.
 
+        If that clock is over a second from the clocks of a majority, the entry has the majority's time instead.
+
         It is None for a decree, and for an entry from before the upgrade to 0.8 was finalized.
         """
         milliseconds = extras_of(self).get("time_milliseconds")

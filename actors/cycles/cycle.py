@@ -99,7 +99,7 @@ class Cycle:
         sequence_counter = SequenceCounter()
         self._known_senders = KnownSenders()
         self._peers = Peers(wiring.context, wiring.storage, self.store, sequence_counter.last, self._known_senders)
-        wiring.context.time.milliseconds = wiring.clock()
+        wiring.read_clocks()
         self._detector = RollbackDetector(
             wiring.context,
             wiring.storage,
@@ -287,7 +287,7 @@ class Cycle:
         The clock is read last, so that the roles never see a time earlier than an item's arrival.
         """
         items = self._wiring.mailbox.take(_CYCLE_MESSAGE_COUNT)
-        self._wiring.context.time.milliseconds = self._wiring.clock()
+        self._wiring.read_clocks()
         self._request_log.is_on = request_logger.isEnabledFor(logging.DEBUG)
         return items
 

@@ -9,12 +9,13 @@ from typing import cast, get_args
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
+from redpaxos.paxos.consensus.majority_clock import MajorityClock
 from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
 from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, proposing
 from redpaxos.paxos.consensus.stale_stores import other_value_error
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
-from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, time_for_next_batch, upgrade_for_next_batch
+from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, upgrade_for_next_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
 from redpaxos.paxos.messages.local import (
@@ -57,8 +58,9 @@ class LogProposer(Proposer):
         super().__init__(group, context, store_reader, ProposalQueue(batch_limit(context.settings)), first_ballots)
         self._context = context
         self._time = context.time
-        # The role group must include the thrifty quorum as a role, because it counts votes.
+        # The role group must include these two as roles, because they handle the acceptors' replies.
         self.thrifty_quorum = ThriftyQuorum(context)
+        self.majority_clock = MajorityClock(context)
         # The log's clock in milliseconds, for the next batch.
         self.clock = clock
         # The log's clock after the last executed slot.
@@ -173,7 +175,7 @@ class LogProposer(Proposer):
         """
         queued = self.queue.next_batch()
         # Only entries have a time, and commands come first in a batch.
-        time = time_for_next_batch(self._context) if queued and isinstance(queued[0], LogCommand) else 0
+        time = self.majority_clock.time_for_next_batch() if queued and isinstance(queued[0], LogCommand) else 0
         return encode_batch(ballot, upgrade_for_next_batch(self._context) + queued, self.advance_clock(), time)
 
     def _send_proposals(self, phase: Leading, proposed: list[Proposed]) -> Effects:

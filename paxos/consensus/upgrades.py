@@ -2,7 +2,7 @@
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
-from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, QUOTA_RELEASE, STREAM_RELEASE, THRIFTY_RELEASE
+from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, QUOTA_RELEASE, THRIFTY_RELEASE
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.values import Action, Upgrade
 
@@ -24,11 +24,6 @@ def upgrade_for_next_batch(context: NodeContext) -> tuple[Action, ...]:
     if is_log_behind and releases.cluster >= ID_RELEASE:
         return (Upgrade(releases.cluster, first_quota_bytes(releases)),)
     return ()
-
-
-def time_for_next_batch(context: NodeContext) -> int:
-    """Return the time for the entries of the next batch, or 0 while a node may be too old to store times."""
-    return context.time.unix_milliseconds if context.releases.cluster >= STREAM_RELEASE else 0
 
 
 def first_quota_bytes(releases: Releases) -> int:

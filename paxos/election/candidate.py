@@ -273,7 +273,7 @@ class Candidate(Observing):
         self._backoff.begin_attempt()
         # A node that never campaigns asks as well, because the replies report which slots are chosen.
         self.phase = Waiting(ZERO) if self._never_campaigns else PreVoting(leaderless=set())
-        return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),))
+        return Effects(send=(self._probe(),), timers=(self._election_timer(),))
 
     def _keep_waiting(self) -> Effects:
         """Wait for another timeout, since replies may be slow.
@@ -284,7 +284,10 @@ class Candidate(Observing):
         if not isinstance(self.phase, PreVoting):
             return Effects(timers=(self._election_timer(),))
         self._probe_number += 1
-        return Effects(send=(Send(ACCEPTORS, Probe(self._probe_number)),), timers=(self._election_timer(),))
+        return Effects(send=(self._probe(),), timers=(self._election_timer(),))
+
+    def _probe(self) -> Send:
+        return Send(ACCEPTORS, Probe(self._probe_number, self._context.time.milliseconds))
 
     def _probe_reply(self, source: str, message: ProbeReply) -> Effects:
         """Count an acceptor's reply to a pre-vote, and campaign once a quorum sees no leader."""

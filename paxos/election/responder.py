@@ -28,6 +28,7 @@ class ElectionResponder:
 
     def __init__(self, context: NodeContext, acceptor: Acceptor) -> None:
         self._settings = context.settings
+        self._time = context.time
         self._acceptor = acceptor
         # The priority of this node's proposer; 0 if it has none.
         self._priority = context.priority
@@ -98,11 +99,12 @@ class ElectionResponder:
         return NOTHING
 
     def _reply(self, probe: Probe) -> ProbeReply:
-        """Return the reply to a pre-vote: whether a leader is alive, the highest ballot, and the chosen slots."""
+        """Return the reply to a pre-vote: whether a leader is alive, the highest ballot, chosen slots and the time."""
         # A quorum has promised each ballot that ever led. So a node whose store was restored from a backup learns its
         # own former ballots before it campaigns. It does not use them again.
         highest = max(self.highest, self._acceptor.promised)
         # The acceptor may know about chosen slots from proposals, without any heartbeat. A new member needs that figure
         # while no node leads, because it may have to learn the log before any node can.
         chosen_through = max(self._chosen_through, self._acceptor.votes.chosen_through)
-        return ProbeReply(probe.number, self._has_leader, highest, chosen_through, self._priority)
+        now = self._time.unix_milliseconds
+        return ProbeReply(probe.number, self._has_leader, highest, chosen_through, self._priority, probe.probed_at, now)

@@ -48,6 +48,7 @@ class Transferee(Observing):
         self._broken_on_leader: frozenset[str] | None = None
         self._node = context.node
         self._quorum = context.quorum
+        self._time = context.time
         # Every slot below is learned here.
         self._next_slot = next_slot
         # The ballot of the leader that is waiting for a reply, or ZERO.
@@ -160,7 +161,7 @@ class Transferee(Observing):
             self._probe_number += 1
             self._answered_by = set()
         self._end_slot = end_slot
-        return sending(ACCEPTORS, Probe(self._probe_number))
+        return sending(ACCEPTORS, Probe(self._probe_number, self._time.milliseconds))
 
     def _answer(self) -> Effects:
         """Send `Ready` to a waiting leader, once the slots are learned and a quorum has replied."""

@@ -132,10 +132,13 @@ class Echo(Struct, frozen=True, array_like=True, tag=7, gc=False):
 class Probe(Struct, frozen=True, array_like=True, tag=8, gc=False):
     """A pre-vote: a node asks the acceptors whether they see a live leader.
 
-    A learner without a leader also sends a Probe, to find out which slots are chosen.
+    A learner without a leader also sends a Probe, to find out which slots are chosen. A proposer also sends one to
+    read the acceptors' clocks (paxos/consensus/majority_clock.py).
     """
 
     number: Slot
+    # The sender's monotonic time in milliseconds. Nodes before release 9 ignore it.
+    probed_at: int = 0
 
 
 class ProbeReply(Struct, frozen=True, array_like=True, tag=9, gc=False):
@@ -149,6 +152,9 @@ class ProbeReply(Struct, frozen=True, array_like=True, tag=9, gc=False):
     highest: Ballot
     chosen_through: Slot
     priority: Priority = 0
+    # The probe's `probed_at`, and the acceptor's wall clock. Nodes before release 9 neither send nor read them.
+    probed_at: int = 0
+    unix_milliseconds: int = 0
 
 
 # ---- catch-up --------------------------------------------------------------------------------------------------------

@@ -1,0 +1,176 @@
+"""A leader gives entries the time of its own clock, unless the members' clocks contradict it."""
+
+import pytest
+
+from redpaxos.paxos.ballot import ZERO
+from redpaxos.paxos.consensus.majority_clock import MajorityClock
+from redpaxos.paxos.context import CycleTime
+from redpaxos.paxos.messages.local import HEARTBEAT, Expired
+from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
+from redpaxos.paxos.releases import STREAM_RELEASE
+from tests.unit.node_context import FIRST, MEMBERS, context
+
+START = 1_800_000_000_000
+YEAR = 365 * 86_400_000
+OWN_HEARTBEAT = Expired(HEARTBEAT)
+
+
+class Node:
+    """A proposer's clock. An *error* is the number of milliseconds by which a time is ahead of the true time."""
+
+    def __init__(self, error=0, members=MEMBERS):
+        self.time = CycleTime()
+        self.set_clock(error)
+        self.context = context(members=members, time=self.time)
+        self.context.releases.cluster = STREAM_RELEASE
+        self.clock = MajorityClock(self.context)
+
+    def set_clock(self, error):
+        self.time.unix_milliseconds = START + self.time.milliseconds + error
+
+    def wait(self, milliseconds):
+        self.time.milliseconds += milliseconds
+        self.time.unix_milliseconds += milliseconds
+
+    def receive(self, member, probed_at, time, number=1):
+        self.clock.handle(member, ProbeReply(self.context.first_number + number, False, ZERO, 0, 0, probed_at, time))
+
+    def probe(self, *errors):
+        """Receive replies from a1, a2 and so on. A member whose error is None does not reply."""
+        self.wait(1)
+        for number, error in enumerate(errors, 1):
+            if error is not None:
+                self.receive(f"a{number}", self.time.milliseconds, START + self.time.milliseconds + error)
+
+    def polls_after(self, milliseconds, message=OWN_HEARTBEAT):
+        self.wait(milliseconds)
+        return bool(self.clock.handle("p1", message).send)
+
+    @property
+    def error(self):
+        return self.clock.time_for_next_batch() - START - self.time.milliseconds
+
+
+@pytest.mark.parametrize(
+    ("own", "members", "expected"),
+    [
+        (1000, (0, 0, 0), 1000),
+        (-1000, (0, 0, 0), -1000),
+        (1001, (0, 0, 0), 0),
+        (-1001, (0, 0, 0), 0),
+        (YEAR, (YEAR, 0, 5), 5),
+        (-YEAR, (-YEAR, 0, 5), 0),
+        (7, (YEAR, -YEAR, 0), 7),
+        (YEAR, (YEAR, 0, None), 0),
+        (0, (0, -YEAR, None), -YEAR),
+        (YEAR, (YEAR, YEAR, 0, 0), 0),
+        (0, (YEAR, YEAR, None, None, None), 0),
+        (YEAR, (0, None, None), 0),
+        (0, (YEAR,), 0),
+        (YEAR, (0,), 0),
+        (0, (-2 * START,), -START - 501),
+    ],
+)
+def test_the_time_is_one_that_a_majority_has_reached(own, members, expected):
+    node = Node(own, tuple(f"a{number + 1}" for number in range(len(members))))
+    node.probe(*members)
+    node.wait(500)
+    assert node.error == expected
+
+
+def test_a_single_node_follows_its_clock_immediately_and_never_polls():
+    node = Node(members=("p1",))
+    node.receive("p1", 0, START)
+    node.set_clock(YEAR)
+    assert node.error == YEAR
+    assert not node.polls_after(YEAR)
+
+
+def test_a_batch_has_no_time_while_a_node_may_be_unable_to_store_it():
+    node = Node()
+    node.context.releases.cluster = STREAM_RELEASE - 1
+    assert node.clock.time_for_next_batch() == 0
+
+
+def test_acceptors_of_an_earlier_release_neither_change_the_time_nor_cause_more_polls():
+    node = Node(5000)
+    for member in MEMBERS:
+        node.receive(member, 0, 0)
+    assert node.error == 5000
+    assert not node.polls_after(59_000)
+
+
+@pytest.mark.parametrize("read_at", [0, 30_000])
+def test_a_slow_round_trip_does_not_contradict_a_correct_clock(read_at):
+    node = Node()
+    node.wait(30_000)
+    for member in MEMBERS:
+        node.receive(member, 0, START + read_at)
+    assert node.error == 0
+
+
+def test_replies_from_non_members_to_other_incarnations_and_to_earlier_probes_do_not_count():
+    node = Node(YEAR)
+    node.probe(YEAR, 0)
+    node.receive("a4", 1, START + YEAR)
+    node.receive("a3", 1, START + YEAR, number=-1)
+    node.receive("a2", 0, START + YEAR)
+    assert node.error == 0
+
+
+def test_a_jump_forward_is_followed_once_a_majority_shows_it():
+    node = Node()
+    node.probe(0, 0, 0)
+    node.set_clock(YEAR)
+    assert node.error == 0
+    assert node.polls_after(0)
+    node.probe(YEAR, YEAR, 0)
+    assert node.error == YEAR
+
+
+def test_a_jump_back_is_followed_until_a_majority_contradicts_it():
+    node = Node()
+    node.probe(0, 0, 0)
+    node.set_clock(-YEAR)
+    assert node.error == -YEAR
+    node.probe(-YEAR, 0, 0)
+    assert node.error == 0
+
+
+def test_clocks_that_are_ahead_one_after_another_are_no_majority():
+    node = Node()
+    node.probe(0, 0, YEAR)
+    node.probe(YEAR, 0, None)
+    assert node.error == 0
+
+
+def test_the_last_reading_of_a_failed_member_outvotes_a_clock_that_is_behind():
+    node = Node()
+    node.probe(0, -YEAR, 0)
+    node.probe(0, -YEAR, None)
+    assert node.error == 0
+
+
+@pytest.mark.parametrize(
+    ("own", "message", "milliseconds"),
+    [
+        (0, OWN_HEARTBEAT, 60_000),
+        (0, Heartbeat(FIRST, 0), 60_000),
+        (YEAR, OWN_HEARTBEAT, 1000),
+        (YEAR, Heartbeat(FIRST, 0), 10_000),
+    ],
+)
+def test_polls_are_rare_while_a_majority_agrees(own, message, milliseconds):
+    node = Node(own)
+    node.probe(0, 0, YEAR)
+    assert not node.polls_after(milliseconds - 1, message)
+    assert not node.polls_after(1, Expired("another timer"))
+    assert node.polls_after(0, message)
+    assert not node.polls_after(0, message)
+
+
+def test_an_unanswered_poll_is_repeated():
+    node = Node()
+    node.probe(0, 0, 0)
+    assert node.polls_after(60_000)
+    assert node.polls_after(1000)
