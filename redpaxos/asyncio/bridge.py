@@ -26,6 +26,7 @@ except ImportError as error:
 
 from redpaxos.iteration import never_ends_silently
 from redpaxos.locks.holding import ACQUIRING
+from redpaxos.rpc.arguments import counts_since_from_call
 from redpaxos.rpc.futures import FOREVER_SECONDS, YIELD_TO_LOOP, Reply
 from redpaxos.support.threads import start_thread
 
@@ -318,6 +319,7 @@ class AsyncIteration(Generic[S, P, T]):
     def __init__(self, method: Callable[Concatenate[S, P], Iterator[T]]) -> None:
         name = method.__name__
 
+        @counts_since_from_call
         @wraps(method)
         def iterate(wrapper: AsyncWrapper[S], *args: P.args, **kwargs: P.kwargs) -> AsyncItems[T]:
             method: Callable[P, Iterator[T]] = getattr(wrapper._wrapped, name)  # noqa: SLF001 - its own descriptor.

@@ -5,8 +5,9 @@ import reprlib
 import secrets
 from collections.abc import Callable, Iterable, Mapping
 from datetime import UTC, datetime, timedelta
+from functools import wraps
 from itertools import islice
-from typing import Any
+from typing import Any, ParamSpec, TypeVar
 
 from msgspec import Raw
 
@@ -20,6 +21,9 @@ from redpaxos.paxos.published.streams import check_stream
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 from redpaxos.rpc.invalid import why_invalid
+
+P = ParamSpec("P")
+T = TypeVar("T")
 
 _SENT_BYTES = FRAME_BYTES // 2
 """The maximum size of the content that a client sends."""
@@ -114,7 +118,11 @@ def checked_stream(name: str, argument: str = "stream") -> str:
 
 
 def checked_since(since: datetime | timedelta) -> int:
-    """Return an aware datetime, or the time that was this long ago, in Unix milliseconds, rounded up."""
+    """Return an aware datetime, or the time that was this long ago, in Unix milliseconds.
+
+    It is rounded down like the time of an entry, because an entry of the same millisecond may have been appended later.
+    Only a whole millisecond plus one microsecond is rounded up: that is how a caller asks for what follows an entry.
+    """
     if isinstance(since, timedelta):
         if since < timedelta(0):
             raise RejectedError(f"since is how long ago the read starts, and cannot be negative, found {since}")
@@ -125,7 +133,23 @@ def checked_since(since: datetime | timedelta) -> int:
         raise RejectedError(f"since needs a time zone, found {since}: call its astimezone() if it is local time")
     else:
         elapsed = since - EPOCH
-    return max(0, -(-elapsed // MILLISECOND))
+    milliseconds, rest = divmod(elapsed, MILLISECOND)
+    return max(0, milliseconds + (rest == timedelta.resolution))
+
+
+def counts_since_from_call(read: Callable[P, T]) -> Callable[P, T]:
+    """Decorate a function that returns a lazy iterator, so that a timedelta in `since` counts back from the call."""
+
+    @wraps(read)
+    def call(*args: P.args, **kwargs: P.kwargs) -> T:
+        since = kwargs.get("since")
+        # The iteration rejects a negative timedelta.
+        if isinstance(since, timedelta) and since >= timedelta(0):
+            elapsed = datetime.now(UTC) - EPOCH - since
+            kwargs["since"] = EPOCH + max(0, elapsed // MILLISECOND) * MILLISECOND
+        return read(*args, **kwargs)
+
+    return call
 
 
 def check_size(name: str, content: bytes) -> None:

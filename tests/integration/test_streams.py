@@ -196,6 +196,23 @@ def test_a_follower_gets_each_new_entry_through_a_failover_until_it_is_stopped(n
         assert waiting.result(60) == []
 
 
+def test_a_read_since_a_moment_includes_the_entries_of_that_millisecond(client):
+    entry = client.propose("a")
+    assert values(client.log(since=entry.time + timedelta(microseconds=999))) == ["a"]
+    assert values(client.log(since=entry.time + timedelta(milliseconds=1))) == []
+
+
+def test_a_timedelta_counts_back_from_the_call_and_not_from_the_first_entry_read(client):
+    reads = [
+        read(since=timedelta(0), follow=follow) for read in (client.log, client.entries) for follow in (False, True)
+    ]
+    async_read = redpaxos.asyncio.Client(client).log(since=timedelta(0))
+    client.propose("a")
+    append_later(client, "ann", "b")
+    assert [next(read).revision for read in reads] == [1] * 4
+    assert asyncio.run(anext(async_read)).revision == 1
+
+
 def test_the_log_is_read_from_a_time_on(client):
     before = datetime.now(UTC) - timedelta(milliseconds=1)
     first = client.propose("a")
