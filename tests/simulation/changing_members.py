@@ -12,8 +12,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.simulation.runs.simulation import Result, run
-from redpaxos.simulation.scenarios.fault_kinds import REMOVED, REPLACED, RETURNED, STOPPED_BY_DAMAGE
+from redpaxos.simulation.runs.simulation import Result, Simulation, run
+from redpaxos.simulation.scenarios.fault_kinds import STOPPED_BY_DAMAGE
 from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.members import changing_members, replacing
@@ -34,15 +34,23 @@ def changing(seed: int, change: Callable[[Plan, Random], Plan] = replacing) -> P
     return changed
 
 
-def run_changing(plan: Plan) -> Result:
-    """Run a plan. If the cluster stalls because it has lost two members, run the plan again without requiring progress.
+def has_intact_quorum(simulation: Simulation) -> bool:
+    """Return whether a quorum of the latest members has its votes, or can copy them from the members that do."""
+    latest = max((node.membership for node in simulation.nodes.values()), key=lambda members: members.number)
+    # An absent member has lost its disks, or was stopped by damage.
+    present = [simulation.nodes[name] for name in latest.members if not simulation.nodes[name].is_absent]
+    # The store of a node that is merely down cannot be read, and that is no excuse.
+    intact = [node for node in present if node.is_admitted or not node.is_up]
+    return latest.quorum.accepted(present if len(intact) >= latest.transfer_count else intact)
 
-    That happens when damage stops one member for good while a change takes away another.
-    """
-    result = run(plan=plan)
+
+def run_changing(plan: Plan) -> Result:
+    """Run a plan. If it stalls because damage has left no intact quorum, run it again without requiring progress."""
+    simulation = Simulation(plan)
+    result = simulation.run()
     has_stalled = result.violation is not None and result.violation.invariant == "progress"
-    has_lost_two = result.fired[STOPPED_BY_DAMAGE] and any(result.fired[kind] for kind in (REPLACED, REMOVED, RETURNED))
-    return run(plan=replace(plan, calm_seconds=0.0)) if has_stalled and has_lost_two else result
+    is_excused = has_stalled and result.fired[STOPPED_BY_DAMAGE] and not has_intact_quorum(simulation)
+    return run(plan=replace(plan, calm_seconds=0.0)) if is_excused else result
 
 
 def try_some(first: int, end: int) -> Ended:

@@ -209,3 +209,29 @@ def test_a_cluster_stays_safe_when_damage_stops_a_member_while_another_is_lost()
     result = run(plan=replace(plan, faults=faults))
     assert result.violation is None, result.report()
     assert result.fired[RETURNED] == 3
+
+
+def losing_a_page_and_a_member(member_count: int) -> Plan:
+    """Return a plan that removes n1, after which damage stops n2."""
+    names = tuple(f"n{number + 1}" for number in range(member_count))
+    writes = tuple(Request(3.0 + number / 10, "propose", id=f"c{number}", value=b"1") for number in range(10))
+    faults = Fault(1.0, REMOVED, ("n1",)), *(Fault(at, PAGE_LOST, ("n2",)) for at in (4.5, 4.6, 4.7))
+    plan = Plan(1, tuple(map(NodePlan, names)), names, clients=(ClientPlan("c1", writes),), faults=faults, core=names)
+    return replace(upgraded(plan), chaos_seconds=5.0, calm_seconds=10.0, is_admitted=True, is_founded=True)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("member_count", "is_excused"), [(3, True), (4, False), (5, False)])
+def test_a_stall_is_excused_only_if_no_intact_quorum_remains(member_count: int, is_excused: bool) -> None:
+    # No message arrives within the recovery phase.
+    result = run_changing(replace(losing_a_page_and_a_member(member_count), calm_delay_seconds=20.0))
+    assert (result.fired[REMOVED], result.fired[STOPPED_BY_DAMAGE]) == (1, 1)
+    assert (result.violation and result.violation.invariant) == (None if is_excused else "progress")
+
+
+@pytest.mark.slow
+def test_a_run_neither_waits_for_a_damaged_member_nor_begins_a_change_that_needs_it() -> None:
+    plan = losing_a_page_and_a_member(4)
+    result = run(plan=replace(plan, faults=(*plan.faults, Fault(4.9, RETURNED, ("n3",)))))
+    assert result.violation is None, result.report()
+    assert (result.fired[STOPPED_BY_DAMAGE], result.fired[RETURNED]) == (1, 0)

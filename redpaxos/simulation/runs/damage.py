@@ -109,6 +109,7 @@ class LatentDamage:
         if is_justified:
             self._world.fired[STOPPED_BY_DAMAGE] += 1
             node.is_absent = True
+            node.is_stopped_by_damage = True
         return is_justified
 
     # ---- checks in the recovery phase --------------------------------------------------------------------------------

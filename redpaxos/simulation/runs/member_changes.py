@@ -39,13 +39,17 @@ class MemberChanges:
         """Begin the next change when it is due and possible. After the last one, wait until all members may vote."""
         members = max((node.membership for node in self._nodes.values()), key=lambda members: members.number)
         if not self._waiting:
-            self.is_over = all(self._nodes[name].is_admitted for name in members.members)
+            self.is_over = all(node.is_admitted for node in self._remaining(members))
         elif self._world.now >= self._waiting[0].at and self._begin(self._waiting[0], members):
             del self._waiting[0]
             # The change calls this method again when it has ended.
             return
         if not self.is_over:
             self._world.after(_POLL_SECONDS, self._continue)
+
+    def _remaining(self, members: Membership) -> list[SimulatedNode]:
+        """Return the members that damage has not stopped permanently."""
+        return [self._nodes[name] for name in members.members if not self._nodes[name].is_stopped_by_damage]
 
     def _begin(self, fault: Fault, members: Membership) -> bool:
         """Begin a change if enough other members can vote. Return True if it has begun or has been skipped."""
@@ -55,16 +59,15 @@ class MemberChanges:
         # The node cannot vote on its own change if its disks are wiped, or if it is lost before (`amount`). Then the
         # others must be a whole quorum.
         needs_quorum_of_others = fault.kind == RETURNED or fault.amount
+        # Otherwise a majority of those that stay is enough.
+        needed_count = members.quorum.accept_count if needs_quorum_of_others else len(others) // 2 + 1
         is_possible = fault.kind == RETURNED or node.name in members.members
-        fewest_others = members.quorum.accept_count if needs_quorum_of_others else 1
-        has_enough_nodes = proposers and len(others) >= fewest_others
+        has_enough_nodes = proposers and sum(other is not node for other in self._remaining(members)) >= needed_count
         if not is_possible or not has_enough_nodes:
-            # The minimizer has removed something from the plan that this change needs, so skip the change.
+            # Damage or the minimizer has removed something that this change needs, so skip the change.
             self._world.after(0.0, self._continue)
             return True
-        # The change can be made, but has to wait until enough of the others are up and may vote: a quorum of the
-        # current members or, if the node can still vote, a majority of those that stay.
-        needed_count = members.quorum.accept_count if needs_quorum_of_others else len(others) // 2 + 1
+        # The change can be made, but has to wait until enough of the others are up and may vote.
         voting = [other for other in others if other.is_up and other.is_admitted and other.has_state]
         if len(voting) < needed_count:
             return False
@@ -116,6 +119,6 @@ def _may_lead(node: SimulatedNode, members: Membership) -> bool:
 
     If the node is also an acceptor, it must still be a member.
     """
-    if "proposer" not in node.plan.roles or node.plan.priority <= 0:
+    if "proposer" not in node.plan.roles or node.plan.priority <= 0 or node.is_stopped_by_damage:
         return False
     return node.name in members.members or "acceptor" not in node.plan.roles
