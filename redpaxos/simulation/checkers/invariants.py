@@ -18,6 +18,7 @@
   An append adds all its values if its conditions hold at its position in the log, and otherwise none.
 - streams: Versions count 1, 2, 3 in each stream, times never decrease, and no replica loses a stream's last version
   (streams.py).
+- entry times: No leader proposes a time far beyond the wall clocks of a majority (entry_times.py).
 - pages: A page of a stream, of a prefix or since a time omits no entry, and a trimmed start is refused (pages.py).
 - durability: Acknowledged entries survive the tolerated number of lost disks (durability.py).
 - damage: A repaired row has the chosen value. runs/damage.py checks that damage is found and repaired in time.

@@ -240,7 +240,7 @@ class Nemesis:
 
     def _set_wall_clock(self, fault: Fault) -> None:
         for node in self._strike(fault):
-            node.clock.wall_offset_seconds += fault.amount
+            node.clock.move_wall_clock(fault.amount)
 
     def _slow_disk(self, fault: Fault) -> None:
         for node in self._strike(fault):

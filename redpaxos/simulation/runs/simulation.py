@@ -19,10 +19,12 @@ from redpaxos.actors.storage.system import HAS_DISK_STORES
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, encode
+from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.simulation.checkers.durability import DurabilityChecker
+from redpaxos.simulation.checkers.entry_times import check_entry_times
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.histories import judge
 from redpaxos.simulation.checkers.invariants import Invariants, Violation, place_of
@@ -53,7 +55,7 @@ from redpaxos.simulation.scenarios.plan import (
 )
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.world.cluster import PRODUCTION, Actors, SimulatedCluster
-from redpaxos.simulation.world.network import Network
+from redpaxos.simulation.world.network import Endpoint, Network
 from redpaxos.simulation.world.node import SimulatedNode, admit, bootstrap
 from redpaxos.simulation.world.real_stores import temporary_disks
 from redpaxos.simulation.world.trace import Trace
@@ -159,8 +161,16 @@ class Simulation:
         cluster.on_job_done = runners.job_done
         cluster.on_reloaded = runners.reloaded
         self._observer = MessageChecker(self.invariants, cluster.codec, CHANNELS)
-        self.network.inspect = self._observer.inspect
+        self.network.inspect = self._check_payload
         self.network.corrupt = self._observer.corrupt
+
+    def _check_payload(self, endpoint: Endpoint, channel: str, payload: bytes) -> object:
+        seen = self._observer.inspect(endpoint, channel, payload)
+        sender = self.nodes.get(endpoint.name)
+        # A second process under a node's name may know other members.
+        if isinstance(seen, Envelope) and sender is not None and sender.endpoint is endpoint:
+            check_entry_times(seen, self.nodes, self.invariants.fail)
+        return seen
 
     def _check_replica(self, node: str, replica: Replica) -> None:
         self._damage.executed(node, replica)

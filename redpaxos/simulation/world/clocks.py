@@ -2,7 +2,7 @@
 
 from redpaxos.simulation.world.world import World
 
-_START_UNIX_MILLISECONDS = 1_800_000_000_000
+START_UNIX_MILLISECONDS = 1_800_000_000_000
 
 
 class NodeClock:
@@ -17,6 +17,8 @@ class NodeClock:
         self._base_time = 0.0
         # How far the wall clock is ahead of this clock's reading.
         self.wall_offset_seconds = 0.0
+        self.highest_wall_offset_seconds = 0.0
+        self._jumped_back_seconds = 0.0
 
     @property
     def rate(self) -> float:
@@ -32,6 +34,17 @@ class NodeClock:
     def jump(self, seconds: float) -> None:
         """Move the clock forward by this much, or back if it is negative."""
         self._base_seconds += seconds
+        self._jumped_back_seconds += max(0.0, -seconds)
+
+    def move_wall_clock(self, seconds: float) -> None:
+        """Move only the wall clock forward by this much, or back if it is negative."""
+        self.wall_offset_seconds += seconds
+        self.highest_wall_offset_seconds = max(self.highest_wall_offset_seconds, self.wall_offset_seconds)
+
+    @property
+    def counted_seconds(self) -> float:
+        """Return the reading that the clock would have if it had never jumped back."""
+        return self._seconds() + self._jumped_back_seconds
 
     def milliseconds(self, later_seconds: float = 0.0) -> int:
         """Return the clock's reading, now or after this much virtual time."""
@@ -39,7 +52,7 @@ class NodeClock:
 
     def unix_milliseconds(self) -> int:
         """Return the reading as a wall clock shows it."""
-        return _START_UNIX_MILLISECONDS + self.milliseconds() + int(self.wall_offset_seconds * 1000)
+        return START_UNIX_MILLISECONDS + self.milliseconds() + int(self.wall_offset_seconds * 1000)
 
     def _seconds(self) -> float:
         return self._base_seconds + (self._world.now - self._base_time) / self._rate

@@ -1,0 +1,118 @@
+"""Mutants for the comparison of the wall clocks. The simulator catches all of them."""
+
+from tests.mutations.mutant import Mutant
+
+_TESTS = "tests/simulation/test_wrong_clocks.py"
+FOLLOWED = f"{_TESTS}::test_times_follow_the_majority"
+BOUNDED = f"{_TESTS}::test_times_keep_the_bound_that_every_simulation_checks"
+
+MUTANTS = (
+    Mutant(
+        "a leader trusts its clock that is ahead",
+        "MajorityClock.time_for_next_batch",
+        "is_ahead and self._readings",
+        "False",
+        "a minority cannot move the time ahead",
+        BOUNDED,
+        "entry times",
+    ),
+    Mutant(
+        "a leader trusts its clock that is behind",
+        "MajorityClock.time_for_next_batch",
+        "is_behind and self._may_raise_time()",
+        "False",
+        "a minority cannot hold the time back",
+        f"{FOLLOWED}[taking_turns]",
+        "entry times",
+    ),
+    Mutant(
+        "one clock less than a majority sets the time",
+        "MajorityClock._reached_by_majority",
+        "-self._majority_count",
+        "1 - self._majority_count",
+        "a minority cannot move the time ahead",
+        f"{FOLLOWED}[failover]",
+        "entry times",
+    ),
+    Mutant(
+        "the earliest clock sets the time",
+        "MajorityClock._reached_by_majority",
+        "-self._majority_count",
+        "0",
+        "a minority cannot hold the time back",
+        f"{FOLLOWED}[failover]",
+        "entry times",
+    ),
+    Mutant(
+        "a single acceptor raises the time",
+        "MajorityClock._may_raise_time",
+        "max(self._majority_count, 2)",
+        "self._majority_count",
+        "one clock cannot move the time ahead of another",
+        f"{FOLLOWED}[few_members]",
+        "entry times",
+    ),
+    Mutant(
+        "a clock's reading ignores its round trip",
+        "MajorityClock._keep_reading",
+        "reply.unix_milliseconds - reply.probed_at",
+        "lowest",
+        "a correct leader uses exactly its own clock",
+        f"{FOLLOWED}[slow_network]",
+        "entry times",
+    ),
+    Mutant(
+        "a reading that was ahead counts in the next poll",
+        "MajorityClock._begin_probe",
+        "self._cap_readings(self._lowest, self._highest)",
+        "pass",
+        "clocks that are wrong in turn are no majority",
+        f"{FOLLOWED}[repair]",
+        "entry times",
+    ),
+    Mutant(
+        "old readings undo a correction of the clocks",
+        "MajorityClock._read_own_offset",
+        "self._cap_readings(offset, offset)",
+        "pass",
+        "a correction of all clocks is followed",
+        f"{FOLLOWED}[correction]",
+        "entry times",
+    ),
+    Mutant(
+        "a leader whose clock is set does not poll",
+        "MajorityClock._read_own_offset",
+        "self._probed_at = -inf",
+        "pass",
+        "a correction of all clocks is followed",
+        f"{FOLLOWED}[correction]",
+        "entry times",
+    ),
+    Mutant(
+        "a leader whose clock is contradicted does not poll again",
+        "MajorityClock._poll",
+        "len(self._agreeing) >= self._majority_count",
+        "True",
+        "a correction of all clocks is followed",
+        f"{FOLLOWED}[correction]",
+        "entry times",
+    ),
+    Mutant(
+        "a leader whose clock is confirmed never polls again",
+        "MajorityClock._poll",
+        "_POLL_MILLISECONDS",
+        "inf",
+        "a correction of a majority's clocks is followed",
+        f"{FOLLOWED}[missed_correction]",
+        "entry times",
+    ),
+    Mutant(
+        "a follower does not poll the clocks",
+        "MajorityClock.handle",
+        "self._poll(_FOLLOWER_RETRY_MILLISECONDS)",
+        "NOTHING",
+        "a minority cannot hold the time back after a failover",
+        f"{FOLLOWED}[failover]",
+        "entry times",
+    ),
+)
