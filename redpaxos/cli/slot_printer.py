@@ -193,7 +193,8 @@ def _key_value_command(command: kv.KeyValueCommand) -> Any:
         case kv.KeepTtl(write):
             return [*_key_value_command(write), {"keep_ttl": True}]
         case kv.Restore(backup, step, keys):
-            return ["restore", {"backup": backup, "step": step, "keys": len(keys)}]
+            bound = {"ids_above": command.ids_above} if isinstance(command, kv.BoundedRestore) else {}
+            return ["restore", {"backup": backup, "step": step, "keys": len(keys), **bound}]
         case kv.SetQuota(limit_bytes):
             return ["quota", limit_bytes]
         case kv.Add(key, amount):

@@ -94,7 +94,8 @@ class Counter(Described):
 class Ids(Described):
     """A generator of unique ids (1, 2, 3 and so on), created by `client.ids`. Threads may share it.
 
-    After a restore from a backup the ids jump, as fencing tokens do, so store them in 64-bit columns.
+    After a restore from a backup the ids jump, as fencing tokens do, so store them in 64-bit columns. An operator
+    who knows a bound on all issued ids can make the jump smaller, with `redpaxos restore --ids-above`.
 
     >>> invoices = cluster.ids("invoices")
     >>> invoices.next(), invoices.next()

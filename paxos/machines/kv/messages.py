@@ -335,17 +335,29 @@ class Restore(Struct, frozen=True, array_like=True, tag=10, forbid_unknown_field
     is_last: bool = False
 
 
+class BoundedRestore(Restore, frozen=True, tag=19):
+    """A step of a restore that also makes id generators continue above `ids_above`, instead of above `revision`.
+
+    Until the restore is done, it sets that bound even if the step is already done.
+    """
+
+    ids_above: Annotated[int, Meta(ge=0, lt=2**61)] = 0
+
+
 class Restoration(Struct, frozen=True, array_like=True, gc=False):
     """A store's progress in restoring the backup with this checksum."""
 
     backup: str
     step_count: Slot = 0
     is_done: bool = False
-    # The revision to which the restore advanced the store, and above which ids continue; 0 before release 8.
+    # Ids continue above this number. It is the revision to which the restore advanced the store, or the bound of a
+    # BoundedRestore; 0 before release 8.
     revision: Revision = 0
 
 
-KeyValueCommand = Operation | CompareAndSet | Transaction | ExemptTransaction | Restore | Add | ClaimFree | SetQuota
+KeyValueCommand = (
+    Operation | CompareAndSet | Transaction | ExemptTransaction | Restore | BoundedRestore | Add | ClaimFree | SetQuota
+)
 KeyValueQuestion = Get | GetTtl | Range | Changes | Free | GetUsage
 
 # ---- results ---------------------------------------------------------------------------------------------------------

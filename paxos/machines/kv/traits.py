@@ -24,6 +24,7 @@ class Feature(Enum):
     KEEP_TTL = releases.KEEP_RELEASE, "reading or keeping a key's time to live"
     QUOTA = releases.QUOTA_RELEASE, "a quota"
     EXEMPT = releases.EXEMPT_RELEASE, "scheduling above the quota"
+    ID_BOUND = releases.ID_BOUND_RELEASE, "a restore with a bound on ids"
 
     def __init__(self, release: int, description: str) -> None:
         self.release = release
@@ -71,7 +72,8 @@ def traits_of(command: kv.KeyValueCommand) -> Traits:
         case kv.ClaimFree():
             return Traits(Feature.CLAIM, written_bytes=0, returns_values=True, is_ephemeral=True)
         case kv.Restore():
-            return Traits(Feature.RESTORE, written_bytes=0, returns_values=True, is_ephemeral=False)
+            feature = Feature.ID_BOUND if isinstance(command, kv.BoundedRestore) else Feature.RESTORE
+            return Traits(feature, written_bytes=0, returns_values=True, is_ephemeral=False)
         case kv.SetQuota():
             return Traits(Feature.QUOTA, written_bytes=0, returns_values=True, is_ephemeral=False)
         case _:

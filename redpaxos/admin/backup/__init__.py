@@ -10,5 +10,6 @@ directories  `redpaxos backup --data-dir`: the state in the data directories of 
 stand_ins    placeholders that track the size of the user state machines missing from such a backup
 retention    `redpaxos backup --keep`: timestamped files, and which of them may be deleted
 progress     the progress callback
+id_bound     checks the bound of `redpaxos restore --ids-above`
 restore      `redpaxos restore`
 """

@@ -187,8 +187,16 @@ class _RestoreCommand(CheckedCommand):
 @click.command(cls=_RestoreCommand)
 @click.argument("file", type=click.File("rb"))
 @_verify_only_option
+@click.option(
+    "--ids-above",
+    type=click.IntRange(min=0),
+    metavar="N",
+    allow_from_autoenv=False,
+    help="Make every generator of ids() continue at N + 1, instead of jumping to a 64-bit number. Ids repeat if any "
+    "generator has exceeded N, even after the backup. A resumed restore keeps N unless you give another.",
+)
 @client_options()
-def restore(*, file: BinaryIO, cluster: Cluster, timeout: float, as_json: bool) -> None:
+def restore(*, file: BinaryIO, ids_above: int | None, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Load a backup into a new cluster.
 
     Reads all data back afterwards and verifies it against FILE. Use - as FILE to read standard input. Start clients
@@ -201,7 +209,7 @@ def restore(*, file: BinaryIO, cluster: Cluster, timeout: float, as_json: bool) 
 
     saved = _read_backup(file)
     with cluster.connect() as client, _progress_line() as progress:
-        is_new = restore_backup(client, saved, timeout=timeout, progress=progress)
+        is_new = restore_backup(client, saved, ids_above=ids_above, timeout=timeout, progress=progress)
         warnings = list(restore_warnings(client, saved.header)) if is_new else []
     if not is_new:
         say("this backup was restored into this cluster before; nothing was changed now, and later writes stay")

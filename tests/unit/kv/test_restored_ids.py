@@ -3,7 +3,7 @@
 import pytest
 from msgspec.msgpack import decode
 
-from redpaxos.paxos.machines.kv.messages import Branch, Get, Put, Restore, SavedKey, Transaction, encode
+from redpaxos.paxos.machines.kv.messages import BoundedRestore, Branch, Get, Put, Restore, SavedKey, Transaction, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.recipes.keys import prefix_of
@@ -51,3 +51,25 @@ def test_a_restore_before_the_upgrade_never_changes_ids_because_an_older_replica
     assert next_id(store, KNOWN) == 6
     store.turn_to(RELEASE)
     assert next_id(store, KNOWN) == 7
+
+
+@pytest.mark.parametrize("bounds", [(50,), (50, None), (None, 50), (20, 50), (70, 50)])
+def test_ids_continue_above_the_last_bound_of_a_resumed_restore_while_revisions_jump(bounds):
+    store = KeyValue()
+    store.turn_to(RELEASE)
+    for bound in bounds:
+        first = BoundedRestore("x", 0, revision=1000, ids_above=bound) if bound else Restore("x", 0, revision=1000)
+        store.execute(encode(first))
+    store.execute(encode(BoundedRestore("another backup", 0, ids_above=7)))
+    copy = KeyValue()
+    copy.turn_to(RELEASE)
+    copy.restore(store.snapshot())
+    copy.execute(encode(Restore("x", 1, (SavedKey(KNOWN, b"", 9, 2, 5, 0),), is_last=True)))
+    assert [next_id(copy, key) for key in (KNOWN, LATER, KNOWN)] == [51, 51, 52]
+    assert copy.revision == 1003
+
+
+def test_a_bound_does_not_change_a_finished_restore():
+    store = restored()
+    store.execute(encode(BoundedRestore("x", 0, ids_above=7)))
+    assert next_id(store, KNOWN) == 1001

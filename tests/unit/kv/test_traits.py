@@ -31,6 +31,7 @@ COMMANDS = [
     (kv.KeepTtl(PUT), 5),
     (kv.GetTtl("a"), 5),
     (kv.ExemptTransaction((), (kv.KeepTtl(PUT),), ()), 6),
+    (kv.BoundedRestore("backup", 0, ids_above=5), 9),
 ]
 TRANSACTIONS = [
     (kv.Transaction((), *branches), release)
