@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 import pytest
+from click.testing import CliRunner
 
 from redpaxos.cli import cli
 from redpaxos.cli.options import config_option, with_client_log
@@ -91,3 +92,11 @@ def test_a_node_logs_from_its_level_up(redis_server, tmp_path, flags, has_info):
         finally:
             node.kill()
     assert (" INFO " in log) == has_info
+
+
+def test_a_client_command_ignores_an_invalid_variable_but_not_an_invalid_option(tmp_path):
+    words = ["kv", "get", "a", "--cluster", "any", "--redis", f"unix://{tmp_path}/absent", "--timeout", "0.1"]
+    runner = CliRunner(env={"REDPAXOS_LOG_LEVEL": "trace"})
+    result = runner.invoke(cli, words)
+    assert (result.exit_code, "REDPAXOS_LOG_LEVEL is ignored" in result.output) == (4, True), result.output
+    assert runner.invoke(cli, [*words, "--log-level", "loud"]).exit_code == 2
