@@ -13,6 +13,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from redpaxos.actors.storage.base import StorageError
+from redpaxos.paxos.batch import is_reduced
 from redpaxos.paxos.errors import DamagedStateError, UnrepairableError
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.replica.replica import Replica
@@ -152,7 +153,25 @@ class LatentDamage:
 
     def _unrepaired_rows(self, node: SimulatedNode) -> str:
         rows = [row for store in _simulated_stores(node) for row in store.flipped_rows if self._has_copy(node, row)]
+        rows = [row for row in rows if not self._awaits_truncation(node, row)]
         return str(rows) if rows else ""
+
+    def _awaits_truncation(self, damaged: SimulatedNode, row: Damage) -> bool:
+        """Return whether the row is a vote whose value every other running node has discarded after truncating it.
+
+        Like a vote in a slot that they have deleted, it stays until its own acceptor truncates the slot.
+        """
+        if row.kind != "vote":
+            return False
+        others = [node for node in self._nodes.values() if node is not damaged and node.is_up]
+        learned = []
+        votes = []
+        for store in (store for node in others for store in node.stores.values()):
+            with suppress(StorageError):
+                learned += [each for each in store.learned(row.group, row.slot, 0) if each.slot == row.slot]
+                votes += store.votes(row.group, row.slot, row.slot, 0)
+        # A vote below the ballot that chose the slot may have another value.
+        return all(is_reduced(each.value) and all(vote.ballot < each.ballot for vote in votes) for each in learned)
 
     def _has_copy(self, damaged: SimulatedNode, row: Damage) -> bool:
         """Return whether another running node has learned the row's slot, and still stores that slot."""
