@@ -142,6 +142,7 @@ ENGINES = (
     _in_parts("restores", "restores of a backup while clients act", 400, "tests.simulation.restores"),
     _in_parts("clocks", "clusters whose wall clocks are wrong or corrected", 400, "tests.simulation.wrong_clocks"),
     _in_parts("damage", "clusters with lost page writes and flipped bits", 400, "tests.simulation.damage"),
+    _in_parts("reduced", "clusters that drop refused appends", 300, "tests.simulation.reduced_slots"),
     _in_parts("classes", "clusters with versions of a replicated class", 400, "tests.simulation.classes"),
     _in_parts("library", "clusters with real clients", 400, "tests.simulation.library"),
     _in_parts("recipes", "clusters in which real clients use a recipe", 400, "tests.recipes.simulation"),
