@@ -10,8 +10,8 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.messages.wire import Accept, FindLeader, LeaderInfo
 from redpaxos.paxos.settings import Settings
+from tests.actors.leading_stage import leading
 from tests.actors.stage import CHANNELS, Stage
-from tests.actors.test_resigning import leading
 
 TERM, NEXT_TERM = Ballot(1, "n1"), Ballot(3, "n1")
 

@@ -8,8 +8,8 @@ from redpaxos.paxos.groups import decree_group, members_group
 from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.wire import Accept, Accepted, Outcome, OutcomeKind, Prepare, Promise, Query, Submit
 from redpaxos.paxos.values import Command, value_digest
+from tests.actors.leading_stage import leading
 from tests.actors.stage import CHANNELS, Stage
-from tests.actors.test_resigning import leading
 
 
 def ask(stage: Stage, *groups: str, attempt: int = 1) -> None:

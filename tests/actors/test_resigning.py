@@ -4,38 +4,16 @@ import pytest
 
 from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.storage.base import StorageError
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.leadership import Ready, Resigned
 from redpaxos.paxos.messages.wire import (
-    Echo,
     Heartbeat,
-    Prepare,
-    Probe,
-    ProbeReply,
-    Promise,
     Submit,
     TransferLeadership,
 )
 from redpaxos.paxos.values import Command
+from tests.actors.leading_stage import BALLOT, leading
 from tests.actors.stage import Stage
-
-BALLOT = Ballot(1, "n1")
-
-
-def leading() -> Stage:
-    """Return the proposer of the leader n1. n2 and n3 are also eligible, and n3 has answered its heartbeat."""
-    stage = Stage(ProposerCycle)
-    for _, expire in list(stage.timers.waiting):
-        expire()
-    stage.drain()
-    (number,) = {message.number for message in stage.said if isinstance(message, Probe)}
-    for node in ("n2", "n3"):
-        stage.play(node, ProbeReply(number, False, ZERO, 0, priority=1), target="n1", store="acceptor")
-    assert Prepare(BALLOT, 0) in stage.said
-    for node in ("n2", "n3"):
-        stage.play(node, Promise(BALLOT, 0, END_SLOT, ()), target="n1", store="acceptor")
-    stage.play("n3", Echo(BALLOT), target="n1", store="acceptor")
-    return stage
 
 
 def fail(stage: Stage) -> None:

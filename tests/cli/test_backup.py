@@ -4,7 +4,6 @@ import io
 import json
 import shutil
 from contextlib import ExitStack
-from pathlib import Path
 from unittest.mock import patch
 
 import pytest
@@ -20,15 +19,13 @@ from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.transport.open import open_transport
-from tests.cli.conftest import lines_of, said
+from tests.cli.backup_samples import FORMAT_1
+from tests.cli.command_line import lines_of, said
 from tests.integration.cluster import Cluster, eventually
 from tests.stores import admitted
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
-
-# Every later release has to restore this file.
-FORMAT_1 = Path(__file__).with_name("format-1.backup")
 
 
 @pytest.fixture

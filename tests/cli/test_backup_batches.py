@@ -11,7 +11,7 @@ from redpaxos.admin.backup.file import BackupFile, EntryRecord
 from redpaxos.admin.backup.source import ask
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT
-from tests.cli.test_member import run
+from tests.cli.member_changes import run
 from tests.integration.cluster import Cluster, eventually
 from tests.integration.reply_channel import answer_to
 

@@ -26,7 +26,8 @@ from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import Learned, Promised, Truncated, Voted
 from redpaxos.paxos.values import Append, Command, Trim, Upgrade
 from redpaxos.transport.open import open_transport
-from tests.cli.conftest import said
+from tests.cli.command_line import said
+from tests.cli.stopped_nodes import backup_of, data_in, learned, voted
 from tests.integration.cluster import Cluster
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, batch
 
@@ -42,23 +43,6 @@ def directory(tmp_path):
         return tmp_path / node
 
     return make
-
-
-def learned(slot, command, ballot=FIRST):
-    return Learned(LOG, slot, ballot, batch(command, ballot=ballot), slot + 1, 1, ((command.id, slot + 1),))
-
-
-def voted(slot, command, ballot=FIRST, group=LOG):
-    return Voted(group, slot, ballot, batch(command, ballot=ballot))
-
-
-def backup_of(*directories, **options):
-    back_up_directories(directories, "shop", stream := io.BytesIO(), **options)
-    return BackupFile(stream)
-
-
-def data_in(backup):
-    return [list(backup.records(kind)) for kind in (KeyRecord, EntryRecord, DecreeRecord)]
 
 
 def files_in(directory):

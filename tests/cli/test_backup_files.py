@@ -5,7 +5,6 @@ import os
 import signal
 import subprocess
 import sys
-from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
@@ -13,10 +12,9 @@ from msgspec.structs import replace
 from redpaxos import NotDoneError, RejectedError
 from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, KeyRecord, Summary, write_file
 from redpaxos.admin.backup.saving import check_replaceable
-from tests.cli.conftest import DEADLINE_SECONDS, said
+from tests.cli.backup_samples import FORMAT_1, SAVED
+from tests.cli.command_line import DEADLINE_SECONDS, said
 
-FORMAT_1 = Path(__file__).with_name("format-1.backup")
-SAVED = BackupFile(io.BytesIO(FORMAT_1.read_bytes()))
 ONE, OTHER = "1" * 16, "2" * 16
 
 # The command, with a backup that reports when it starts writing, and then waits for input.

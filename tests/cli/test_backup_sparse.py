@@ -7,7 +7,8 @@ from msgspec.structs import replace
 
 from redpaxos.admin.backup.file import PLAIN_FORMAT, SPARSE_FORMAT, BackupFile, EntryRecord, write_records
 from redpaxos.admin.backup.restore import restore_backup
-from tests.cli.test_backup_streams import (
+from tests.cli.member_changes import run
+from tests.cli.retention import (
     NO_WINDOW,
     PURGING,
     await_expiry,
@@ -17,7 +18,6 @@ from tests.cli.test_backup_streams import (
     opened,
     running,
 )
-from tests.cli.test_member import run
 from tests.integration.reply_channel import answer_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]

@@ -1,7 +1,5 @@
 """Backups and restores keep the last version of every stream, and the streams, versions and times of entries."""
 
-import io
-from contextlib import contextmanager
 from unittest.mock import patch
 
 import pytest
@@ -9,20 +7,26 @@ from msgspec.structs import replace
 
 from redpaxos import Client, OutcomeUnknownError
 from redpaxos.admin.backup import restore
-from redpaxos.admin.backup.file import SPARSE_FORMAT, BackupFile, EntryRecord, StreamRecord
+from redpaxos.admin.backup.file import SPARSE_FORMAT, EntryRecord, StreamRecord
 from redpaxos.admin.backup.log import RestoredLog
-from redpaxos.admin.backup.source import Source, ask, take_backup
-from redpaxos.paxos.messages.backups import ReadBackup, Section
-from redpaxos.paxos.storage.formats import RELEASE
-from tests.cli.test_member import run
-from tests.integration.cluster import Cluster, eventually
+from redpaxos.admin.backup.source import Source, ask
+from tests.cli.member_changes import run
+from tests.cli.retention import (
+    NO_WINDOW,
+    PURGING,
+    await_expiry,
+    await_removal,
+    kept_entries,
+    opened,
+    page_of_log,
+    running,
+    truncate,
+)
+from tests.integration.cluster import eventually
 from tests.integration.reply_channel import answer_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
-# With these settings a node soon removes the slots of trimmed entries.
-PURGING = {"kept_log_bytes": 1000, "snapshot_bytes": 1000, "page_bytes": 512}
-NO_WINDOW = {"duplicate_window_days": 1e-9}
 TRANSFER = [{"stream": "ann", "values": [1, 2, 3]}, {"stream": "bob", "values": [4, 5]}]
 REQUESTS = [
     {"stream": "closed", "values": [1, 2, 3]},
@@ -39,25 +43,6 @@ FIRST_REVISION = 66
 LAST_VERSIONS = {"closed": 3, "fee": 3, "quiet": 1, "ann": 6, "bob": 5}
 
 
-@contextmanager
-def running(redis_server, directory, members=("n1",), **settings):
-    with Cluster(redis_server, directory, members, directory.name) as cluster, cluster.client() as client:
-        # After a failover, answer_to() would repeat a request without an id, which could then be appended twice.
-        cluster.configure(election_timeout_seconds=10, **settings)
-        cluster.start()
-        cluster.leader(client)
-        yield cluster, client
-
-
-def opened(path):
-    return BackupFile(io.BytesIO(path.read_bytes()))
-
-
-def backup_of(client):
-    take_backup(client, "any", stream := io.BytesIO(), needs_quorum=True, timeout=20)
-    return BackupFile(stream)
-
-
 def versions_in(backup):
     return {stream.name: stream.last_version for stream in backup.records(StreamRecord)}
 
@@ -65,37 +50,6 @@ def versions_in(backup):
 def last_version(cluster, stream):
     """Return the version that a condition is compared with."""
     return answer_to(cluster, stream=stream, value=0, if_version=10**6)["last_version"]
-
-
-def kept_entries(cluster):
-    entries = []
-    while page := answer_to(cluster, read=entries[-1]["revision"] + 1 if entries else 0)["entries"]:
-        entries += page
-    return [{name: entry.get(name) for name in ("revision", "value", "time", "stream", "version")} for entry in entries]
-
-
-def page_of_log(client, revision):
-    return ask(client, "n1", ReadBackup(0, 0, Section.LOG_SAMPLE, revision, release=RELEASE), 20)
-
-
-def truncate(client):
-    """Write enough keys to make the nodes save a snapshot and truncate their logs."""
-    for _ in range(30):
-        client.kv.put("filler", bytes(1000), timeout=20)
-
-
-def await_removal(client, revision):
-    """Wait until a page of the log skips this trimmed entry, which has no id."""
-
-    def is_removed():
-        truncate(client)
-        return page_of_log(client, revision).position > revision
-
-    eventually(is_removed, 60)
-
-
-def await_expiry(client, revision):
-    eventually(lambda: backup_of(client).summary.first_id_revision >= revision, 60)
 
 
 @pytest.fixture(scope="module", params=["trimmed", "expired"])

@@ -21,7 +21,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import Append, Command, OpenSession, Operations, Part, Upgrade
 from redpaxos.transport.open import open_transport
-from tests.cli.test_backup_directories import backup_of, data_in, learned, voted
+from tests.cli.stopped_nodes import backup_of, data_in, learned, voted
 from tests.integration.cluster import eventually
 from tests.stores import admitted
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, batch

@@ -12,7 +12,7 @@ import pytest
 
 from redpaxos.cli.demo import in_process, redis_server
 from redpaxos.errors import NodeFailedError
-from tests.cli.conftest import DEADLINE_SECONDS, Redpaxos
+from tests.cli.command_line import DEADLINE_SECONDS, Redpaxos
 from tests.integration.cluster import eventually
 from tests.processes import has_ended
 from tests.servers import find_server

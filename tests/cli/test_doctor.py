@@ -11,7 +11,7 @@ from cryptography import x509
 from redpaxos.admin import doctor as examination
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.wire import AskReport
-from tests.cli.conftest import lines_of, said
+from tests.cli.command_line import lines_of, said
 from tests.proxy import Proxy
 from tests.readme.pages import blocks
 from tests.servers import RedisServer, Sentinel

@@ -5,7 +5,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.cli.conftest import CLUSTER, Output
+from tests.cli.command_line import CLUSTER, Output
 from tests.forks import Fork
 from tests.servers import RedisServer
 

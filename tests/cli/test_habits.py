@@ -5,7 +5,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.cli.conftest import CLUSTER, Output, lines_of, said
+from tests.cli.command_line import CLUSTER, Output, lines_of, said
 from tests.forks import Fork
 from tests.integration.cluster import eventually
 

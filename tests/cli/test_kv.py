@@ -7,7 +7,7 @@ from base64 import b64decode
 
 import pytest
 
-from tests.cli.conftest import CLUSTER, Redpaxos, lines_of, said
+from tests.cli.command_line import CLUSTER, Redpaxos, lines_of, said
 from tests.servers import RedisServer
 
 pytestmark = pytest.mark.server

@@ -19,7 +19,7 @@ from redpaxos.cli.child_process import Supervised
 from redpaxos.cli.commands.lock import run_held
 from redpaxos.errors import LockLostError
 from redpaxos.locks import Lock
-from tests.cli.conftest import CLUSTER, Redpaxos, StartNode, lines_of, said
+from tests.cli.command_line import CLUSTER, Redpaxos, StartNode, lines_of, said
 from tests.forks import Fork
 from tests.integration.cluster import eventually
 from tests.servers import RedisServer, freeze

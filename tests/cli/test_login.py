@@ -13,7 +13,7 @@ from redpaxos.config.options import servers_in
 from redpaxos.transport.base import ServerStats, TransportStats
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.redis import threaded
-from tests.cli.conftest import said
+from tests.cli.command_line import said
 from tests.servers import RedisServer
 
 pytestmark = pytest.mark.server

@@ -2,73 +2,24 @@
 
 import json
 import shutil
-from contextlib import contextmanager, nullcontext
+from contextlib import nullcontext
 
 import pytest
-from click.testing import CliRunner
 
 from redpaxos.admin.members.changes import require_replicas
 from redpaxos.admin.report import Report
-from redpaxos.cli import cli
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.members import first_members
+from tests.cli.member_changes import FIVE, REJOINS, WAITS, await_voters, listed, loaded, lose_disk, refusal, run
 from tests.integration.cluster import Cluster, eventually
-from tests.integration.load import Load, working
 from tests.readme.pages import blocks
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.timeout(180)]
-
-WAITS, REJOINS = ("--waits",), ("--rejoins",)
-FIVE = ("n1", "n2", "n3", "n4", "n5")
-
-
-def run(cluster, line):
-    result = CliRunner().invoke(cli, [*line.split(), "--cluster", cluster.name, "--redis", cluster.url])
-    # A command that succeeds may say on standard error what it has waited for.
-    return result.exit_code, (result.output if result.exit_code else result.stdout).strip()
-
-
-def refusal(cluster, line):
-    code, output = run(cluster, line)
-    assert code == 3, output
-    return output
-
-
-def listed(cluster):
-    code, output = run(cluster, "member list -o json")
-    assert code == 0, output
-    return json.loads(output)
-
-
-def await_voters(cluster, number):
-    eventually(
-        lambda: (found := listed(cluster))["number"] == number and {*found["states"].values()} == {"leads", "votes"}
-    )
 
 
 def last_line(cluster, node):
     assert cluster.exit_code(node) == 1
     return cluster.log(node).read_text().splitlines()[-1]
-
-
-def lose_disk(cluster, node):
-    """Kill a node, move its directory away, and return the new path."""
-    cluster.kill(node)
-    return (cluster.directory / node).rename(cluster.directory / f"lost-{len(list(cluster.directory.iterdir()))}")
-
-
-@contextmanager
-def loaded(cluster):
-    """Write to the cluster in the background, and afterwards assert that no write or decree was lost."""
-    with cluster.client() as client:
-        eventually(lambda: client.decide("colour", "green"))
-        load = Load(client)
-        with working(load.propose, load.add) as await_more:
-            await_more(3)
-            yield client, await_more
-            await_more(3)
-        load.require_nothing_lost(cluster)
-        assert client.decide("colour", "red", timeout=20).value == "green"
 
 
 @pytest.mark.prove

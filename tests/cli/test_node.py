@@ -11,9 +11,9 @@ import pytest
 
 from redpaxos import connect
 from redpaxos.errors import RejectedError
-from tests.cli.conftest import CLUSTER, DEADLINE_SECONDS, MEMBERS, Redpaxos, StartNode, lines_of, said
+from tests.cli.command_line import CLUSTER, DEADLINE_SECONDS, MEMBERS, Redpaxos, StartNode, lines_of, said
 from tests.integration.cluster import eventually
-from tests.integration.test_class_runner import Lottery
+from tests.integration.lottery import Lottery
 from tests.servers import RedisServer, free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]

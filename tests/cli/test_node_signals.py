@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.conftest import Output, StartNode
+from tests.cli.command_line import Output, StartNode
 from tests.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]

@@ -15,7 +15,8 @@ from redpaxos.gateway.users import read_users
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import SETTING_NAMES
 from redpaxos.support.text import parse_duration
-from tests.cli.conftest import lines_of, said
+from tests.cli.all_options import options_of
+from tests.cli.command_line import lines_of, said
 
 DURATIONS = {
     "2.5": 2.5,
@@ -27,12 +28,6 @@ DURATIONS = {
     "1h30m": 5400,
     "1m5ms": 60.005,
 }
-
-
-def options_of(command=cli, path=()):
-    yield from ((path, each) for each in command.params if isinstance(each, click.Option))
-    for name, subcommand in getattr(command, "commands", {}).items():
-        yield from options_of(subcommand, (*path, name))
 
 
 @pytest.mark.parametrize(("text", "seconds"), DURATIONS.items())

@@ -11,7 +11,7 @@ import pytest
 
 from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.cli.output_thread import BackgroundFile
-from tests.cli.conftest import DEADLINE_SECONDS, Output, Redpaxos
+from tests.cli.command_line import DEADLINE_SECONDS, Output, Redpaxos
 from tests.servers import RedisServer
 
 

@@ -20,8 +20,8 @@ from redpaxos.cli.json_lines import LineError, read_values
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.survey import Limits
 from redpaxos.testing import LocalCluster
-from tests.cli.conftest import Redpaxos, said
-from tests.integration.test_producer_record import EXPIRING, await_expiry
+from tests.cli.command_line import Redpaxos, said
+from tests.integration.producers import EXPIRING, await_expiry
 from tests.servers import RedisServer
 
 TEXT = '{"name": "Zoë"}\n"a\u2028b"\n12345678901234567890.0\n'

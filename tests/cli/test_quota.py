@@ -18,8 +18,8 @@ from redpaxos.once import ResultNotStoredError, once
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
-from tests.cli.conftest import said
-from tests.cli.test_backup import FORMAT_1
+from tests.cli.backup_samples import FORMAT_1
+from tests.cli.command_line import said
 from tests.integration.cluster import eventually
 from tests.monitoring.reports import answer
 

@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.admin.bug_report import cluster_status
 from redpaxos.version import __version__
-from tests.cli.conftest import MEMBERS, lines_of, said
+from tests.cli.command_line import MEMBERS, lines_of, said
 from tests.servers import RedisServer
 
 pytestmark = pytest.mark.server

@@ -22,7 +22,7 @@ from redpaxos import NotDoneError, RejectedError
 from redpaxos.admin.backup.file import BackupFile, Summary, write_file
 from redpaxos.admin.backup.retention import verify_and_prune
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
-from tests.cli.conftest import DEADLINE_SECONDS, MEMBERS, lines_of, said
+from tests.cli.command_line import DEADLINE_SECONDS, MEMBERS, lines_of, said
 from tests.integration.cluster import eventually
 from tests.pods import client_secret, environment_of, mount_secret
 

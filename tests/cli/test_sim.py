@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.conftest import Redpaxos
+from tests.cli.command_line import Redpaxos
 from tests.mutations.catalogue.all import BY_NAME
 from tests.mutations.mutant import mutated
 

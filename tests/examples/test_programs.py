@@ -1,16 +1,13 @@
 """Run the programs in examples/ as their readers do."""
 
 import json
-import os
 import re
 import runpy
 import shutil
 import subprocess
 import sys
-import sysconfig
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from functools import partial
-from pathlib import Path
 
 import pytest
 import redis
@@ -19,18 +16,12 @@ import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.testing import LocalCluster
 from redpaxos.testing.contract import TransportContract
+from tests.examples.programs import ENVIRONMENT, EXAMPLES, run, running
 from tests.gateway.gateways import ThreadGateway
-from tests.needs import NODE_PATH
 from tests.readme.pages import blocks
 from tests.transport.inbox import wait_until
 
-EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 PROGRAMS = sorted(path for path in EXAMPLES.iterdir() if path.suffix in (".py", ".js", ".sh"))
-ENVIRONMENT = os.environ | {
-    "PATH": sysconfig.get_path("scripts") + os.pathsep + os.environ["PATH"],
-    "NODE_PATH": NODE_PATH,
-}
-ENVIRONMENT["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"  # The plugins of this environment take a second to import.
 NODE = """
 import sys, redpaxos
 from zeromq_transport import ZeroMQTransport
@@ -38,19 +29,6 @@ name, directory, *broker = sys.argv[1:]
 transport = lambda: ZeroMQTransport(*broker)
 redpaxos.serve(name, transport=transport, cluster="demo", members="n1,n2,n3", data_dir=directory).wait()
 """
-
-
-def run(*command):
-    return subprocess.run(command, cwd=EXAMPLES, env=ENVIRONMENT, capture_output=True, text=True, check=False)
-
-
-@contextmanager
-def running(*command):
-    with subprocess.Popen(command, cwd=EXAMPLES, env=ENVIRONMENT, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
 
 
 def test_every_program_is_short_and_listed():

@@ -10,17 +10,11 @@ import pytest
 import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.testing import LocalCluster
-from tests.examples.test_programs import ENVIRONMENT, EXAMPLES, run, running
+from tests.examples.programs import ENVIRONMENT, EXAMPLES, NODE, run, running
 from tests.servers import freeze
 from tests.transport.inbox import wait_until
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.needs("node-redis")]
-
-NODE = """
-import sys, redpaxos
-name, directory, url = sys.argv[1:]
-redpaxos.serve(name, redis=url, cluster="demo", members="n1,n2,n3", data_dir=directory).wait()
-"""
 
 
 def read_entries(consumer, count):

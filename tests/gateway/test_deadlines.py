@@ -13,7 +13,7 @@ from redpaxos.gateway.data import caller as caller_module
 from redpaxos.gateway.data import commits, locks
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.serving import backlog, deadlines, dispatcher
-from tests.gateway.test_pipelines import OK, ONE, ask, codes, send
+from tests.gateway.pipelines import OK, ONE, ask, codes, send
 from tests.integration.cluster import eventually
 
 pytestmark = pytest.mark.server

@@ -10,7 +10,7 @@ from redpaxos.gateway import limits
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.serving import backlog, pipelines
 from tests.gateway.gateways import write_users
-from tests.gateway.test_pipelines import NIL, OK, ONE, ZERO, ask, codes, send
+from tests.gateway.pipelines import NIL, OK, ONE, ZERO, ask, codes, send
 from tests.integration.cluster import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]

@@ -17,25 +17,10 @@ from redpaxos.gateway.data.drafts import AtomicUnit
 from redpaxos.gateway.data.key_locks import KeyLock
 from redpaxos.gateway.data.ordering import OrderedStore
 from redpaxos.gateway.data.store import LoopStore
-from tests.gateway.gateways import encoded
+from tests.gateway.pipelines import NIL, OK, ONE, ZERO, ask, codes, send
 from tests.integration.cluster import eventually
 
 pytestmark = pytest.mark.server
-
-OK, NIL, ZERO, ONE = b"+OK\r\n", b"$-1\r\n", b":0\r\n", b":1\r\n"
-
-
-def send(client, *requests):
-    client.socket.sendall(b"".join(encoded(*(each.split() if isinstance(each, str) else each)) for each in requests))
-
-
-def ask(client, *requests):
-    send(client, *requests)
-    return [client.read() for _ in requests]
-
-
-def codes(replies):
-    return [reply.split()[0] for reply in replies]
 
 
 @pytest.fixture(autouse=True)

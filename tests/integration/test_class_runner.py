@@ -1,7 +1,6 @@
 """A replicated class runs on the leader alone, where its faults harm only its own callers."""
 
 import io
-import threading
 from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from random import SystemRandom
@@ -16,24 +15,7 @@ from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.machine import read
 from redpaxos.testing import LocalCluster
 from tests.integration.cluster import DEADLINE_SECONDS, eventually
-
-ENTERED = threading.Event()
-LET_GO = threading.Event()
-
-
-class Lottery:
-    draws: dict[int, float] = {}  # noqa: RUF012
-
-    def draw(self, ticket: int, *, waits: bool = False) -> float:
-        if waits:
-            ENTERED.set()
-            LET_GO.wait()
-        self.draws[ticket] = self.draws.get(ticket, 0) + SystemRandom().random()
-        return self.draws[ticket]
-
-    @read
-    def all(self) -> dict[int, float]:
-        return self.draws
+from tests.integration.lottery import ENTERED, LET_GO, Lottery, warnings
 
 
 class Unfit:
@@ -54,10 +36,6 @@ def cluster():
     with LocalCluster("memory", machines={"lottery": Lottery, "other": Lottery}) as cluster:
         yield cluster
         LET_GO.set()
-
-
-def warnings(client):
-    return [warning.text for warning in Health(client.status()).early_warnings() if warning.kind == "class_impaired"]
 
 
 @pytest.mark.slow

@@ -11,28 +11,11 @@ from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Put
 from redpaxos.paxos.messages.wire import Query, Submit, TransferLeadership, WireMessage
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
+from tests.integration.client_calls import ASK
 from tests.integration.scripted import script
 
 CLOSED = "^the client is closed$"
 LONG_SECONDS = 30.0
-
-ASK: dict[str, Callable[[Client], object]] = {
-    "propose": lambda client: client.propose(1),
-    "decide": lambda client: client.decide("colour", 1),
-    "decision": lambda client: client.decision("colour"),
-    "log": lambda client: list(client.log()),
-    "follow": lambda client: list(client.log(follow=True)),
-    "learned": lambda client: client.learned("colour"),
-    "end": lambda client: client.end_revision(),
-    "lookup": lambda client: client.lookup("a"),
-    "status": lambda client: client.status(),
-    "lead": lambda client: client.transfer_lead("n1"),
-    "put": lambda client: client.kv.put("k", "v"),
-    "get": lambda client: client.kv.get("k"),
-    "stale get": lambda client: client.kv.get("k", consistency="stale"),
-    "watch": lambda client: list(client.kv.watch("", 1, timeout=5.0)),
-    "ask": lambda client: client.machine("sum").ask(b""),
-}
 
 
 @pytest.fixture

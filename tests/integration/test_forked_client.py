@@ -1,6 +1,5 @@
 """A client in a fork of its process. The fork shares the sockets, names and numbers, but has no threads."""
 
-import os
 import pickle
 from collections.abc import Callable
 
@@ -8,31 +7,11 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos.client import Client
-from tests.integration.test_closed_client import ASK
+from tests.integration.client_calls import ASK
+from tests.integration.forked_calls import REFUSED, in_a_fork
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
-
-REFUSED = "RejectedError: the client was created before this process was forked: connect in the process that uses it"
-
-
-def in_a_fork(call: Callable[[], object]) -> str:
-    """Call a function in a fork of this process, and return the exception as text."""
-    reading, writing = os.pipe()
-    if not (child := os.fork()):
-        message = "nothing"
-        try:
-            call()
-        except BaseException as error:
-            message = f"{type(error).__name__}: {error}"
-        finally:
-            os.write(writing, message.encode())
-            os._exit(0)
-    os.close(writing)
-    with os.fdopen(reading) as pipe:
-        message = pipe.read()
-    os.waitpid(child, 0)
-    return message
 
 
 @pytest.mark.parametrize("ask", ASK.values(), ids=ASK)

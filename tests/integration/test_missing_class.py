@@ -10,7 +10,7 @@ from redpaxos.admin.backup.source import take_backup
 from redpaxos.errors import AddressError, RejectedError
 from redpaxos.paxos.machines.kv.store import KeyValue
 from tests.integration.cluster import DEADLINE_SECONDS, eventually
-from tests.integration.test_class_runner import Lottery, warnings
+from tests.integration.lottery import Lottery, warnings
 
 pytestmark = pytest.mark.server
 

@@ -21,39 +21,9 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.integration.cluster import DEADLINE_SECONDS, eventually
+from tests.integration.machines import Averages, Sum, make_storage
 
 MEMBERS = ("n1", "n2", "n3")
-
-
-class Sum:
-    """Adds numbers."""
-
-    def __init__(self) -> None:
-        self.total = 0
-
-    def execute(self, command: bytes) -> bytes:
-        self.total += int(command)
-        return b"%d" % self.total
-
-    def query(self, question: bytes) -> bytes:
-        return b"%d" % self.total
-
-    def digest(self) -> int:
-        return self.total
-
-    def snapshot(self) -> Iterator[bytes]:
-        return iter([b"%d" % self.total])
-
-    def restore(self, parts: Iterable[bytes]) -> None:
-        for part in parts:
-            self.total = int(part)
-
-    def waiter(self, question: bytes) -> Callable[[], bytes]:
-        return lambda: self.query(question)
-
-
-def make_storage(node: str, store: str) -> MemoryStorage:
-    return MemoryStorage("test", node)
 
 
 @pytest.fixture
@@ -162,24 +132,6 @@ def test_the_node_whose_machine_differs_stops_even_if_it_leads(erring: str, use:
         assert [numbers.ask(b"", node=name) for name in right] == [b"10"] * 2
     for name in right:
         nodes[name].stop()
-
-
-class Averages(Sum):
-    """Also counts the numbers, but its snapshot does not have the count."""
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.count = 0
-
-    def execute(self, command: bytes) -> bytes:
-        self.count += 1
-        return super().execute(command.strip())
-
-    def query(self, question: bytes) -> bytes:
-        return b"%d of %d" % (self.total, self.count)
-
-    def digest(self) -> int:
-        return self.total << 32 | self.count
 
 
 class FixedAverages(Averages):

@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from concurrent.futures import Future, ThreadPoolExecutor, wait
 from copy import deepcopy
 from functools import partial
-from typing import Any
 
 import pytest
 
@@ -18,6 +17,7 @@ from redpaxos import Client, ConflictError, Decision, IdUsedError, NotDoneError,
 from redpaxos.paxos.settings import Settings
 from redpaxos.testing import LocalCluster
 from tests.integration.cluster import Cluster, eventually
+from tests.integration.producers import send_all, values_in
 from tests.servers import RedisServer
 
 
@@ -30,15 +30,6 @@ def nodes() -> Iterator[LocalCluster]:
 @pytest.fixture
 def client(nodes: LocalCluster) -> Client:
     return nodes.connect()
-
-
-def values_in(client: Client) -> list[Any]:
-    return [entry.value for entry in client.log()]
-
-
-def send_all(client: Client, values: Any, **options: Any) -> list[Future[Decision]]:
-    with client.producer(**options) as producer:
-        return [producer.send(value) for value in values]
 
 
 def test_values_are_appended_in_order_and_in_batches(client: Client) -> None:

@@ -10,22 +10,18 @@ from threading import Event
 import pytest
 
 import redpaxos.asyncio
-from redpaxos import Client, ConflictError, IdUsedError, OutcomeUnknownError, RejectedError
+from redpaxos import Client, IdUsedError, OutcomeUnknownError, RejectedError
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.client import thread_of
 from redpaxos.paxos.machines.kv.messages import Found, Range, SetQuota
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.survey import Limits, survey
 from redpaxos.testing import LocalCluster
-from tests.cli.test_backup_streams import backup_of, running
+from tests.cli.retention import backup_of, running
 from tests.integration.cluster import eventually
-from tests.integration.test_producer import send_all, values_in
+from tests.integration.producers import DAY_SECONDS, EXPIRING, KEY, await_expiry, position, send_all, values_in
 
 pytestmark = pytest.mark.slow
-
-KEY = "ids/producer/#/p"
-DAY_SECONDS = 24 * 60 * 60
-EXPIRING = Settings(duplicate_window_days=8 / DAY_SECONDS)
 
 
 @pytest.fixture
@@ -47,27 +43,6 @@ def report_window(monkeypatch: pytest.MonkeyPatch, seconds: float) -> None:
         return Limits(seconds, None)
 
     monkeypatch.setattr("redpaxos.rpc.producer_record.survey", fixed_survey)
-
-
-def await_expiry(client: Client, batch_id: str) -> None:
-    """Trim the whole log, and wait until this id is free again."""
-
-    def is_used() -> bool:
-        try:
-            client.propose("lookup", id=batch_id, if_last_revision=0)
-        except ConflictError:
-            return False
-        except IdUsedError:
-            return True
-        raise AssertionError("the log is empty")
-
-    client.trim(client.end_revision())
-    eventually(lambda: not is_used(), 60)
-
-
-def position(client: Client, **options: object) -> int:
-    with client.producer(id="p", **options) as producer:
-        return producer.resume()
 
 
 def test_resume_skips_the_appended_values_and_keeps_the_conditions(client: Client) -> None:

@@ -16,7 +16,7 @@ from redpaxos.paxos.releases import RAISED_RELEASE
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.integration.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually
-from tests.integration.test_own_machine import Sum, make_storage
+from tests.integration.machines import Sum, make_storage
 from tests.releases import EARLIER, OldClientError
 
 MANUAL = Path(__file__).parents[2] / "CHANGELOG.md"

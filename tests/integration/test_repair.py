@@ -12,7 +12,7 @@ from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.transport.open import open_transport
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.monitoring.nodes import metric
-from tests.monitoring.test_rollout import run
+from tests.monitoring.readiness import run
 from tests.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]

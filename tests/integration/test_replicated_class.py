@@ -24,7 +24,7 @@ from redpaxos.rpc.thread import ClientThread
 from redpaxos.simulation import Simulate
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.integration.cluster import DEADLINE_SECONDS, eventually
-from tests.integration.test_own_machine import Averages, Sum
+from tests.integration.machines import Averages, Sum
 
 
 class FullError(Exception):

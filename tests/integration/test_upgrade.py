@@ -11,7 +11,7 @@ import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.client import Client
 from redpaxos.paxos.storage.formats import RELEASE, store_format
-from tests.cli.test_member import run
+from tests.cli.member_changes import run
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.integration.load import Load, working
 from tests.releases import EARLIER, OldClient, OldClientError, Release

@@ -10,16 +10,7 @@ from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.both_clients import Covered, Loop
-
-
-class Cable(MemoryTransport):
-    """A transport that loses what it sends while it is cut."""
-
-    is_cut = False
-
-    def publish(self, channel, payload):
-        if not self.is_cut:
-            super().publish(channel, payload)
+from tests.locks.cable import Cable
 
 
 @pytest.fixture(scope="module")

@@ -7,7 +7,7 @@ from redpaxos.client import Client, thread_of
 from redpaxos.rpc import thread
 from redpaxos.rpc.futures import wait_for
 from tests.integration.cluster import eventually
-from tests.locks.conftest import Cable
+from tests.locks.cable import Cable
 
 HOLDINGS = {
     "lock": lambda client: client.lock("job", ttl=600).acquire(),

@@ -12,8 +12,8 @@ from redpaxos.client import Client, thread_of
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.kept import Removal
 from tests.integration.cluster import eventually
-from tests.integration.test_forked_client import REFUSED, in_a_fork
-from tests.locks.conftest import Cable
+from tests.integration.forked_calls import REFUSED, in_a_fork
+from tests.locks.cable import Cable
 
 
 def test_the_holder_continues_without_a_response_and_the_lock_is_freed_later(cluster, cable, connect):
@@ -91,7 +91,11 @@ def test_a_program_that_ends_without_closing_its_client_has_released_the_lock():
     program = """if True:
         import atexit
         atexit.register(lambda: print(other.lock("job").locked()))
-        from tests.locks.conftest import Cable, Client, MemoryHub, MemoryStorage, Node, NodeConfig
+        from redpaxos.actors.storage.memory import MemoryStorage
+        from redpaxos.client import Client
+        from redpaxos.node import Node, NodeConfig
+        from redpaxos.transport.memory import MemoryHub
+        from tests.locks.cable import Cable
         hub = MemoryHub()
         Node(NodeConfig("n1", "test", ("n1",)), Cable(hub), lambda _: MemoryStorage(cluster="test", node="n1")).start()
         client, other = Client(cable := Cable(hub), "test"), Client(Cable(hub), "test")

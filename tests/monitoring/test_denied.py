@@ -4,7 +4,7 @@ import pytest
 
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.monitoring.nodes import ask
-from tests.monitoring.test_rollout import HTTP, await_ready, run
+from tests.monitoring.readiness import HTTP, await_ready, run
 from tests.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]

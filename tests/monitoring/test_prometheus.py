@@ -15,7 +15,7 @@ import yaml
 from redpaxos.errors import RejectedError
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.monitoring.nodes import address_of, ask
-from tests.monitoring.test_rollout import HTTP, await_ready, run
+from tests.monitoring.readiness import HTTP, await_ready, run
 from tests.servers import RedisServer, free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]

@@ -11,7 +11,7 @@ from redpaxos.actors.metering import latency
 from redpaxos.errors import RejectedError
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.monitoring.nodes import metric
-from tests.monitoring.test_rollout import HTTP, run
+from tests.monitoring.readiness import HTTP, run
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 

@@ -6,19 +6,17 @@ import threading
 
 import pytest
 import redis
-from click.testing import CliRunner
 
-from redpaxos.cli import cli
 from redpaxos.node.monitor import Monitor
 from redpaxos.node.server import MonitorServer
 from redpaxos.paxos.machines.kv.messages import Restore
 from redpaxos.paxos.storage.formats import RELEASE
 from tests.integration.cluster import MEMBERS, Cluster, eventually
 from tests.monitoring.nodes import ask
+from tests.monitoring.readiness import HTTP, await_ready, run
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
-HTTP = ("--http", "127.0.0.1:0")
 # The acceptor's syncs hang while a file `stalled` exists next to this module.
 STALLING = """
 import os, pathlib, time
@@ -31,20 +29,10 @@ os.fdatasync = sync
 """
 
 
-def run(cluster, *words):
-    result = CliRunner().invoke(cli, [*words, "--cluster", cluster.name, "--redis", cluster.url])
-    return result.exit_code, result.output
-
-
 def restart(cluster, node, *options):
     assert cluster.terminate(node) == 0
     cluster.log(node).unlink()
     cluster.start(node, options=(*HTTP, *options))
-
-
-def await_ready(cluster, *nodes):
-    for node in nodes:
-        eventually(lambda node=node: ask(cluster, node, "/ready") == (200, "ok\n"))
 
 
 def await_refusal(cluster, node, why):

@@ -8,7 +8,7 @@ from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare
 from redpaxos.paxos.quorum import majority
 from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
 from tests.mutations.mutant import Mutant, mutated
-from tests.transcripts.test_transcripts import TRAPS
+from tests.transcripts.scripts import TRAPS
 from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store
 
 pytestmark = pytest.mark.slow

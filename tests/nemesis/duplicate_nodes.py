@@ -12,7 +12,7 @@ from random import Random
 
 from redpaxos.admin.health import Health
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.cli.test_member import REJOINS, WAITS, await_voters, listed, run
+from tests.cli.member_changes import REJOINS, WAITS, await_voters, listed, run
 from tests.integration.cluster import Cluster, eventually
 from tests.nemesis.arena import Arena, Round, victims_of
 

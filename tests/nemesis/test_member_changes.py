@@ -15,7 +15,7 @@ import pytest
 
 from redpaxos.admin.members.steps import MemberCommand
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
-from tests.cli.test_member import FIVE, WAITS, await_voters
+from tests.cli.member_changes import FIVE, WAITS, await_voters
 from tests.integration.cluster import Cluster, eventually
 from tests.integration.load import Load, working
 

@@ -65,7 +65,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, OpenSession, Operations, Trim
 from tests.actors.fast_path_stage import CLIENT, LEARNER_CHANNEL, THRIFTY_TARGET, FastPathStage, LeaderStage
 from tests.actors.stage import CHANNELS, CODEC
-from tests.integration.test_own_machine import Sum
+from tests.integration.machines import Sum
 from tests.unit.node_context import context, empty_store
 
 MACHINES = wrapping_classes((*STANDARD_MACHINES, ("sum", Sum)))

@@ -31,7 +31,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
 from tests.releases import wheel_of
-from tests.unit.kv.test_lifetimes import NEW_COMMANDS
+from tests.unit.kv.lifetime_commands import NEW_COMMANDS
 
 
 @pytest.fixture(scope="module")

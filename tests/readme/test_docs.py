@@ -8,7 +8,7 @@ import pytest
 
 from docs.drawing.ladders import SCENES, redrawn
 from tests.readme.pages import PAGES, quoted, read
-from tests.transcripts.test_transcripts import LADDERS, TRAPS
+from tests.transcripts.scripts import LADDERS, TRAPS
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 DOCS = ROOT / "docs"

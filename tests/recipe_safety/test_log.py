@@ -10,8 +10,7 @@ import pytest
 import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.testing import LocalCluster
-from tests.examples.test_programs import running
-from tests.examples.test_publisher_and_consumer import NODE
+from tests.examples.programs import NODE, running
 from tests.recipe_safety.schedules import every_schedule
 from tests.recipe_safety.sources import block_with, with_pauses
 from tests.servers import freeze

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.cli.test_member import REJOINS, run
+from tests.cli.member_changes import REJOINS, run
 from tests.integration.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.prove, pytest.mark.timeout(240)]

@@ -7,9 +7,10 @@ import pytest
 
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.cli.test_member import run
-from tests.integration.cluster import MEMBERS, Cluster, eventually
+from tests.cli.member_changes import run
+from tests.integration.cluster import MEMBERS, Cluster
 from tests.integration.reply_channel import answer_to, published
+from tests.release_6.upgrade_steps import await_release, lead, restart
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
@@ -21,23 +22,6 @@ NEW_FIELDS = [
     {"value": "ignored", "after": "never"},
 ]
 LOG = [(1, "plain", 1), (2, "batch", 2), (3, "", 3), (4, "", 4), (5, "next", 5), (6, "", 6), (7, "", 7)]
-
-
-def await_release(cluster, client, release):
-    eventually(
-        lambda: [each["cluster_release"] for each in client.status()] == [release] * 2 * len(cluster.members), 60
-    )
-
-
-def restart(cluster, client, node, release=None):
-    assert cluster.terminate(node) == 0
-    cluster.start(node, release=release)
-    eventually(lambda: len(client.status(timeout=0.5)) == 6, 60)
-
-
-def lead(cluster, client, node):
-    eventually(lambda: client.transfer_lead(node))
-    eventually(lambda: cluster.leader(client) == node)
 
 
 def require_refusals(cluster, name, *, is_final):

@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.cli.test_member import run
+from tests.cli.member_changes import run
 from tests.integration.cluster import Cluster, eventually
 from tests.release_4.hotel import OPTIONS, Hotel
 from tests.releases import wheel_of

@@ -5,8 +5,8 @@ import sys
 
 import pytest
 
-from tests.cli.test_backup_streams import kept_entries, running
-from tests.cli.test_member import run
+from tests.cli.member_changes import run
+from tests.cli.retention import kept_entries, running
 from tests.integration.cluster import Cluster
 from tests.integration.reply_channel import answer_to
 

@@ -6,9 +6,8 @@ from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
 from tests.integration.cluster import MEMBERS, Cluster
-from tests.integration.test_producer import send_all
-from tests.integration.test_producer_record import KEY, position
-from tests.release_6.test_appends_beside_release_6 import await_release, restart
+from tests.integration.producers import KEY, position, send_all
+from tests.release_6.upgrade_steps import await_release, restart
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

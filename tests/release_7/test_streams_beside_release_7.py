@@ -10,7 +10,7 @@ from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
 from tests.integration.cluster import MEMBERS, Cluster
 from tests.integration.reply_channel import published
-from tests.release_6.test_appends_beside_release_6 import await_release, lead, restart
+from tests.release_6.upgrade_steps import await_release, lead, restart
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

@@ -9,7 +9,7 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.limits import overridden
 from redpaxos.simulation.scenarios.swarm import draw
-from tests.simulation.test_leftovers import deletes_a_prefix
+from tests.simulation.prefix_deletions import deletes_a_prefix
 
 EAGER_COMPACTION = (
     ("redpaxos.paxos.replica.compaction", "_LOST_BYTES", 1),

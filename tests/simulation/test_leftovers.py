@@ -8,12 +8,11 @@ from unittest.mock import patch
 
 import pytest
 
-from redpaxos.paxos.machines.kv.messages import Delete, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.limits import overridden
-from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw
+from tests.simulation.prefix_deletions import deletes_a_prefix
 
 SLOW_FREEING = (
     ("redpaxos.paxos.machines.kv.items", "_AT_ONCE_COUNT", 0),
@@ -22,13 +21,6 @@ SLOW_FREEING = (
     ("redpaxos.paxos.replica.replica", "_SLICE_PAUSE_SECONDS", 0.1),
     ("redpaxos.paxos.replica.snapshots", "SNAPSHOT_LEFTOVER_COUNT", 1),
 )
-
-
-def deletes_a_prefix(plan: Plan) -> bool:
-    return (
-        sum(request.value == encode(Delete("k", prefix=True)) for client in plan.clients for request in client.requests)
-        >= 3
-    )
 
 
 @pytest.mark.parametrize(

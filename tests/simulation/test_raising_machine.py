@@ -6,7 +6,7 @@ from redpaxos.paxos.releases import RAISED_RELEASE
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.runs.trials import MACHINE, Simulate
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
-from tests.simulation.test_trials import Sum
+from tests.simulation.machines import Sum
 
 
 class Halfway(Sum):

@@ -25,6 +25,7 @@ from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, KnownChosen, Purged, Removed, Repaired, Truncated
 from redpaxos.paxos.tombstones import CompactedSlot, Tombstone, encode_compacted
+from tests.storage.file_faults import flip, killed
 from tests.storage.kinds import ON_DISK
 from tests.storage.samples import ballot, check_all, learned
 
@@ -84,17 +85,6 @@ def assert_has(store, slots, prefix="id"):
 def id_files(path):
     """Return a store's id files, the oldest first."""
     return sorted(path.parent.glob("*-ids-*"), key=lambda file: int(file.name.split("-")[2]))
-
-
-def killed(path, name="killed"):
-    """Return the path of a copy of a running store."""
-    return shutil.copytree(path.parent, path.parent.with_name(name)) / path.name
-
-
-def flip(file, offset):
-    with file.open("r+b") as opened:
-        (byte,) = os.pread(opened.fileno(), 1, offset)
-        os.pwrite(opened.fileno(), bytes([byte ^ 1]), offset)
 
 
 def test_files_are_few_and_private_and_opening_reads_only_the_ids_that_they_lack(log, path, open_store):

@@ -1,6 +1,6 @@
 """Regenerate the sequence diagrams of all scripts: python -m tests.transcripts.write."""
 
-from tests.transcripts.test_transcripts import LADDERS, SCRIPTS
+from tests.transcripts.scripts import LADDERS, SCRIPTS
 
 
 def write_all() -> None:

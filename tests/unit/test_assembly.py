@@ -62,7 +62,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Promised, RoundUsed
 from redpaxos.paxos.values import OpenSession, Operations
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch, context, empty_store, end_cycle
-from tests.unit.replica.test_executor import Echoes, Newer
+from tests.unit.replica.execution import Echoes, Newer
 
 DECREE = decree_group("colour")
 

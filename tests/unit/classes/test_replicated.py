@@ -7,65 +7,16 @@ import threading
 from collections import defaultdict
 from dataclasses import dataclass, field
 from datetime import UTC, date, datetime, timedelta, timezone
-from functools import cached_property
-from typing import Any, ClassVar
 
 import msgspec
 import pytest
-from msgspec import Struct
 
 from redpaxos.classes.replicated import Answer, describe_call, methods_of, read
 from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.machines.port import batch_executor
 from redpaxos.paxos.machines.raised import Raised
-
-
-@dataclass
-class Order:
-    tags: set[str] = field(default_factory=set)
-    day: date = date(2020, 1, 1)
-
-    @cached_property
-    def year(self):
-        return self.day.year
-
-
-class Label(Struct, frozen=True):
-    words: frozenset[str]
-
-
-class Shop:
-    LIMIT = 3
-    kind: ClassVar[str] = "shop"
-    orders: dict[str, Order] = {}  # noqa: RUF012
-    rate: float = 0
-    anything: Any = None
-
-    def add(self, name: str, /, *tags: str, rate: float = 1, **more: int) -> Order:
-        self.rate = int(rate) + sum(more.values())
-        self.orders.setdefault(name, Order()).tags.update(tags)
-        return self.orders[name]
-
-    def label(self, name: str) -> tuple[Label, dict[str, Any]]:
-        return Label(frozenset(self.orders[name].tags)), {"tags": self.orders[name].tags}
-
-    def spoil(self, how: str) -> None:
-        exec(how)
-
-    @read
-    def names(self, how: str = "") -> list[str]:
-        exec(how)
-        return list(self.orders)
-
-
-def run(machine, name, *args, **kwargs):
-    method = methods_of(Shop)[name]
-    encoded = (machine.query if method.is_read else machine.execute)(
-        method.with_defaults(method.encode(*args, **kwargs))
-    )
-    answer = msgspec.msgpack.decode(encoded, type=Answer)
-    return method.result.decode(answer) if isinstance(answer, bytes) else answer
+from tests.unit.classes.shop import Order, Shop, run
 
 
 def restored(machine, kind=Shop):

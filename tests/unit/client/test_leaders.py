@@ -14,7 +14,7 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.rpc.leaders import leads
 from tests.unit.client.rig import MEMBERS, SEARCH, Rig
-from tests.unit.client.test_request import DECREE, ENTRY
+from tests.unit.client.samples import DECREE, ENTRY
 
 OWNER, LEADER = ("n1", 4), ("n2", 7)
 

@@ -3,17 +3,15 @@
 import pytest
 
 from redpaxos.errors import ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit
-from redpaxos.paxos.values import Command, Entry
+from redpaxos.paxos.values import Command
 from redpaxos.transport.base import PayloadTooLargeError, TransportClosedError, TransportDownError, TransportError
 from tests.unit.client.rig import MEMBERS, SEARCH, Rig
+from tests.unit.client.samples import DECREE, ENTRY
 
 BLUE = Command("r", b'"blue"')
-ENTRY = Entry(1, 0, Ballot(1, "n1"), "r", b'"blue"')
-DECREE = decree_group("colour")
 TIMEOUT = 60.0
 
 

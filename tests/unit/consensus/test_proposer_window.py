@@ -22,20 +22,11 @@ from redpaxos.paxos.messages.local import (
     StepDown,
 )
 from redpaxos.paxos.messages.wire import Accept, Promise, Vote
-from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Action, Command, DigestRequest, Operations
+from tests.unit.consensus.proposers import leading
 from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, context, empty_store
 
 RETRYING = StartTimer(RETRY, SETTINGS.retry_seconds)
-
-
-def leading(*found: Vote, time=None, **settings: int) -> LogProposer:
-    """Return a proposer that leads at FIRST."""
-    proposer = LogProposer(LOG, context(settings=Settings(**settings), time=time), empty_store())
-    proposer.handle("p1", StartCampaign(ZERO))
-    for acceptor in ("a1", "a2"):
-        proposer.handle(acceptor, Promise(FIRST, 0, END_SLOT, found))
-    return proposer
 
 
 def proposed(effects: Effects) -> list[tuple[int, tuple[Action, ...]]]:

@@ -38,31 +38,20 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.wire import Accepted, Decided, Echo, Heartbeat, Probe, ProbeReply
 from redpaxos.paxos.settings import Settings
+from tests.unit.election.candidates import (
+    ELECTION_TIMER,
+    FIRST_NUMBER,
+    LEADER,
+    TRANSFEREES_PROBE,
+    following,
+    leaderless,
+    new_candidate,
+    pre_voting,
+)
 from tests.unit.node_context import FIRST, SETTINGS, batch, context, started
 
-ELECTION_TIMER = StartTimer(ELECTION, SETTINGS.election_timeout_seconds, SETTINGS.election_jitter_seconds)
-LEADER = Ballot(3, "p2")
 BEATS_PER_CHECK = 3
-FIRST_NUMBER = context().first_number
-TRANSFEREES_PROBE = FIRST_NUMBER + (1 << 28) + 1
 RESIGNING = sending(EVERYONE, Resigned(FIRST)) + sending_local(StepDown())
-
-
-def new_candidate(next_slot: int = 0) -> Candidate:
-    """Return a candidate that has received nothing."""
-    return Candidate(context(), next_slot)
-
-
-def leaderless(number: int = 1, highest: Ballot = ZERO, chosen_through: int = 0) -> ProbeReply:
-    """Return the reply of an acceptor that sees no leader, to the pre-vote with this number."""
-    return ProbeReply(FIRST_NUMBER + number, False, highest, chosen_through)
-
-
-def pre_voting(next_slot: int = 0) -> Candidate:
-    """Return a candidate that asks the acceptors whether they see a leader."""
-    candidate = new_candidate(next_slot)
-    candidate.handle("p1", Expired(ELECTION))
-    return candidate
 
 
 def campaigning() -> Candidate:
@@ -77,15 +66,6 @@ def leading() -> Candidate:
     """Return a leader at FIRST that has sent its first heartbeat."""
     candidate = campaigning()
     candidate.handle("p1", Elected(FIRST, 0))
-    return candidate
-
-
-def following() -> Candidate:
-    """Return a follower of LEADER. A quorum has reported its promises to this incarnation."""
-    candidate = new_candidate()
-    candidate.handle("p2", Heartbeat(LEADER, 0))
-    for acceptor in ("a1", "a2"):
-        assert candidate.handle(acceptor, ProbeReply(TRANSFEREES_PROBE, True, LEADER, 0)) == NOTHING
     return candidate
 
 

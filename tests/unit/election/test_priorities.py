@@ -5,7 +5,7 @@ from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, Effects, Send, 
 from redpaxos.paxos.election.candidate import ELECTION, Candidate
 from redpaxos.paxos.messages.local import Elected, Expired, Following, StartCampaign
 from redpaxos.paxos.messages.wire import Decided, Heartbeat, Probe, ProbeReply
-from tests.unit.election.test_candidate import (
+from tests.unit.election.candidates import (
     ELECTION_TIMER,
     FIRST_NUMBER,
     LEADER,

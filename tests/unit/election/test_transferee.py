@@ -6,29 +6,14 @@ See docs/internals/protocol.md#leadership-transfer.
 import pytest
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, sending, sending_local
+from redpaxos.paxos.effects import NOTHING, Effects, sending, sending_local
 from redpaxos.paxos.election.transferee import Transferee
 from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
 from redpaxos.paxos.messages.local import Chosen, PrepareToStop, TakeLeadership
-from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
+from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
 from redpaxos.paxos.settings import Settings
+from tests.unit.election.transfers import LEADER, READY, probe_of, reply
 from tests.unit.node_context import FIRST, context
-
-LEADER = Ballot(3, "p2")
-READY = sending("p2", Ready(LEADER))
-
-
-def probe_of(effects: Effects) -> int:
-    """Return the number of the transferee's pre-vote."""
-    (send,) = effects.send
-    assert send.target == ACCEPTORS
-    assert isinstance(send.message, Probe)
-    return send.message.number
-
-
-def reply(number: int) -> ProbeReply:
-    """Return the reply of an acceptor that sees a live leader."""
-    return ProbeReply(number, True, LEADER, 0)
 
 
 def test_it_is_ready_when_a_quorum_answers_it() -> None:

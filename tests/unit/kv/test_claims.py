@@ -25,34 +25,9 @@ from redpaxos.paxos.machines.kv.messages import (
     SavedKey,
     Transaction,
     decode_result,
-    encode,
 )
 from redpaxos.paxos.releases import CLAIM_RELEASE
-from tests.unit.kv.test_store import Store
-
-
-class UpgradedStore(Store):
-    """A store of release 4 with these keys, in session 1."""
-
-    def __init__(self, *keys, history_count=100):
-        super().__init__(history_count)
-        self.machine.turn_to(CLAIM_RELEASE)
-        self.machine.enter_session(1)
-        self.registry = self.machine.watched()
-        self.put(*keys)
-
-    def put(self, *keys):
-        for key in keys:
-            self.do(Put(key, b""))
-
-    def claim(self, *arguments, **options):
-        return [one.item.key for one in self.do(ClaimFree(Free(*arguments, **options))).keys]
-
-    def wait_for(self, question, count=1):
-        """Return waiters that have been called once and found nothing."""
-        waiters = [self.registry.waiter(encode(question)) for _ in range(count)]
-        assert not any(waiter() for waiter in waiters)
-        return waiters
+from tests.unit.kv.stores import Store, UpgradedStore
 
 
 def keys_in(answer):

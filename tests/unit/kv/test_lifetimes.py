@@ -28,14 +28,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.kv.traits import written_bytes
-
-BRIEF = Expiring(Put("a", b"1"), 1)
-NEW_COMMANDS = (
-    BRIEF,
-    Transaction((), (Put("b", b""),), (BRIEF,)),
-    Expiring(CompareAndSet("a", 0, None), 1),
-    Restore("x", 0),
-)
+from tests.unit.kv.lifetime_commands import BRIEF, NEW_COMMANDS
 
 
 def do(store, *commands):

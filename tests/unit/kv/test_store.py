@@ -19,7 +19,6 @@ from redpaxos.paxos.machines.kv.messages import (
     Get,
     Item,
     KeyValueCommand,
-    KeyValueQuestion,
     KeyValueResult,
     Malformed,
     Put,
@@ -34,36 +33,11 @@ from redpaxos.paxos.machines.kv.messages import (
     encode,
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
-
-
-class Store:
-    """A store that takes and returns structs instead of bytes."""
-
-    def __init__(self, history_count: int = 100, history_bytes: int = 10_000_000) -> None:
-        self.machine = KeyValue(history_count, history_bytes)
-
-    def do(self, command: KeyValueCommand) -> KeyValueResult:
-        return decode_result(self.machine.execute(encode(command)))
-
-    def ask(self, question: KeyValueQuestion) -> KeyValueResult:
-        return decode_result(self.machine.query(encode(question)))
-
-    def changes(self, first: int, prefix: str = "", skip: int = 0, limit: int = 1000) -> Changed:
-        found = self.ask(Changes(prefix, first, skip, limit))
-        assert isinstance(found, Changed)
-        return found
+from tests.unit.kv.stores import Store, filled
 
 
 def result_of(command: KeyValueCommand) -> KeyValueResult:
     return Store().do(command)
-
-
-def filled(*keys: str) -> Store:
-    """Return a store in which each of these keys has itself as its value."""
-    store = Store()
-    for key in keys:
-        store.do(Put(key, key.encode()))
-    return store
 
 
 def item(key: str, revision: int, value: bytes | None = None, created: int = 0, version: int = 1) -> Item:

@@ -5,35 +5,10 @@ from collections.abc import Sequence
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.machines.kv.messages import Change, Changed, Changes, Get, Put, Transaction, decode_result, encode
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.port import Waiter
+from redpaxos.paxos.machines.kv.messages import Change, Changed, Changes, Get, encode
+from tests.unit.kv.stores import WatchedStore, decoded
 
 KEYS = ("a", "ab", "abc", "b", "ba", "")
-
-
-class WatchedStore(KeyValue):
-    """A store with a registry for watches."""
-
-    def __init__(self, history_count: int = 100) -> None:
-        super().__init__(history_count)
-        self.registry = self.watched()
-
-    def put(self, *keys: str) -> None:
-        """Write all of these keys at one revision."""
-        self.execute(encode(Transaction((), tuple(Put(key, b"") for key in keys), ())))
-
-    def wait_for(self, prefix: str, revision: int, skip: int = 0, limit: int = 1000) -> Waiter:
-        """Return a watch that has been called once and found nothing."""
-        waiter = self.registry.waiter(encode(Changes(prefix, revision, skip, limit)))
-        assert waiter() == b""
-        return waiter
-
-
-def decoded(answer: bytes) -> Changed:
-    found = decode_result(answer)
-    assert isinstance(found, Changed)
-    return found
 
 
 def test_a_change_wakes_only_the_watches_that_it_affects() -> None:

@@ -19,7 +19,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.values import Batch, OpenSession, Operations, Upgrade
 from tests.unit.classes.classes import Host
-from tests.unit.classes.test_replicated import Shop, run
+from tests.unit.classes.shop import Shop, run
 from tests.unit.node_context import FIRST, Unsaved, empty_store
 
 MACHINES = ((KEY_VALUE, KeyValue), ("shop", Shop), ("store", KeyValue))

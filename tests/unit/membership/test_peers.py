@@ -8,7 +8,6 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import Send
 from redpaxos.paxos.errors import MalformedError
-from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.membership.peers import (
@@ -18,18 +17,14 @@ from redpaxos.paxos.membership.peers import (
     PeerStoreMismatchError,
     StoreBehindError,
 )
-from redpaxos.paxos.messages.codec import Envelope, GroupMessage
+from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import Members, StoreMismatch, StoreRegistered
 from redpaxos.paxos.messages.rollback_detection import Marks
-from redpaxos.paxos.messages.wire import Accepted, AskReport, Prepare
+from redpaxos.paxos.messages.wire import AskReport, Prepare
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import PeerStore
-from tests.unit.node_context import FIRST, MEMBERS, SETTINGS, context
-
-FOUNDERS = first_members(MEMBERS)
-LATER = FOUNDERS.joined("a4", "store-of-a4", 1)
-VOTE = Accepted(FIRST, 0, 0)
-REJECTS_A1 = StoreMismatch("acceptor", "another", "store-of-a1")
+from tests.unit.membership.peer_checks import FOUNDERS, LATER, REJECTS_A1, VOTE, answer, check
+from tests.unit.node_context import FIRST, SETTINGS, context
 
 
 def peers_of_a1(*, is_admitted=True, **more):
@@ -38,20 +33,6 @@ def peers_of_a1(*, is_admitted=True, **more):
     store.identity = replace(store.identity, nonce=7)
     store.write([PeerStore(ADMITTED, "store-of-a1")] * is_admitted, sync=True)
     return Peers(context("a1", **more), store, "acceptor", lambda channel: 5, KnownSenders())
-
-
-def check(peers, source, *messages, **fields):
-    group_messages = tuple(GroupMessage(LOG, message) for message in messages)
-    envelope = Envelope(
-        "demo", source, "acceptor", f"store-of-{source}", (2 << 32) + 7, 1, group_messages, FOUNDERS.quorum.fingerprint
-    )
-    return peers.check_envelope(f"demo:a1:from:{source}", replace(envelope, **fields))
-
-
-def answer(peers, source, *messages, **fields):
-    with pytest.raises(EnvelopeRejectedError) as rejected:
-        check(peers, source, *messages, **fields)
-    return rejected.value.answer
 
 
 @pytest.mark.parametrize(

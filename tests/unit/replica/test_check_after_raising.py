@@ -22,7 +22,7 @@ from redpaxos.paxos.replica.consistency_check import ASK_FOR_CHECK, CONSISTENCY_
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import DigestRequest, MajorityDigest
 from tests.unit.node_context import FIRST, MEMBERS, SETTINGS, context
-from tests.unit.replica.test_consistency_check import PERIOD, digest_requested, executed
+from tests.unit.replica.digest_requests import PERIOD, digest_requested, executed
 
 RAISED = Result(1, 1, ResultKind.REJECTED, (b"raised",))
 REQUEST = Propose((DigestRequest(),))

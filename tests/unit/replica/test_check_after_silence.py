@@ -14,7 +14,7 @@ from redpaxos.paxos.replica.consistency_check import CONSISTENCY_CHECK, Consiste
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import Batch, DigestRequest, MajorityDigest, OpenSession, Operations
 from tests.unit.node_context import FIRST, context
-from tests.unit.replica.test_consistency_check import PERIOD
+from tests.unit.replica.digest_requests import PERIOD
 
 REQUEST = Propose((DigestRequest(),))
 

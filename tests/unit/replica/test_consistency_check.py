@@ -13,11 +13,10 @@ from redpaxos.paxos.messages.replicas import StateDigest
 from redpaxos.paxos.replica.consistency_check import CONSISTENCY_CHECK, ConsistencyCheck
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.values import DigestRequest, Entry, MajorityDigest
+from redpaxos.paxos.values import DigestRequest, MajorityDigest
 from tests.unit.node_context import FIRST, SETTINGS, context
+from tests.unit.replica.digest_requests import PERIOD, digest_requested, executed
 
-ENTRY = Entry(1, 0, FIRST, "", b"1")
-PERIOD = round(SETTINGS.audit_seconds * 1000)
 STARTED = StartTimer(CONSISTENCY_CHECK, SETTINGS.audit_seconds)
 
 
@@ -33,16 +32,6 @@ def leading(*, is_unconfirmed: bool = False) -> ConsistencyCheck:
     check = check_of(is_unconfirmed=is_unconfirmed)
     check.handle("p1", Elected(FIRST, 0))
     return check
-
-
-def digest_requested(slot: int, digest: int, ballot: Ballot = FIRST) -> Executed:
-    """An executed slot that requested a digest."""
-    return Executed(slot, ballot, (), digest=digest)
-
-
-def executed(clock: int, ballot: Ballot = FIRST) -> Executed:
-    """An executed slot with an entry."""
-    return Executed(0, ballot, (ENTRY,), clock=clock)
 
 
 def test_a_leader_requests_digests_regularly_while_slots_are_executed() -> None:

@@ -1,6 +1,6 @@
 """The executor executes each operation once, in the log's order, and a replica whose state differs stops."""
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 import pytest
 
@@ -20,44 +20,7 @@ from redpaxos.paxos.values import (
     Operations,
 )
 from tests.unit.node_context import COMPETING_BALLOT, FIRST
-
-OPEN = OpenSession("c", 7, 1000)
-
-
-class Echoes:
-    """A machine that returns each command with its number."""
-
-    def __init__(self) -> None:
-        self.received: list[bytes] = []
-
-    def execute(self, command: bytes) -> bytes:
-        self.received.append(command)
-        return b"%d:%s" % (len(self.received), command)
-
-    def digest(self) -> int:
-        return len(self.received)
-
-    def snapshot(self) -> Iterator[bytes]:
-        return iter(list(self.received))
-
-    def restore(self, parts: Iterable[bytes]) -> None:
-        self.received = list(parts)
-
-    def query(self, question: bytes) -> bytes:
-        return question
-
-    def waiter(self, question: bytes) -> Callable[[], bytes]:
-        return lambda: question
-
-
-def batch(*actions: Action, timestamp: int = 0) -> Batch:
-    """The decoded value of a slot."""
-    return Batch(FIRST, actions, timestamp)
-
-
-def operation(number: int, body: bytes = b"x", *, first_unanswered: int = 0, machine: str = "echo") -> Operations:
-    """An operation of session 1."""
-    return Operations(1, number, first_unanswered, machine, (body,))
+from tests.unit.replica.execution import OPEN, Echoes, Newer, batch, done, operation, run
 
 
 def opened() -> tuple[Executor, Echoes]:
@@ -66,11 +29,6 @@ def opened() -> tuple[Executor, Echoes]:
     executor = Executor({"echo": machine})
     assert executor.execute(0, batch(OPEN)) == (("c", Result(1, 7, ResultKind.OPENED, (b"",))),)
     return executor, machine
-
-
-def done(number: int, body: bytes) -> tuple[str, Result]:
-    """The result for client c."""
-    return "c", Result(1, number, ResultKind.DONE, (body,))
 
 
 def test_operations_are_executed_in_order_and_their_client_gets_the_results() -> None:
@@ -86,11 +44,6 @@ def test_a_repeated_operation_is_answered_with_its_first_result() -> None:
     assert executor.execute(1, batch(operation(1, b"a"), operation(1, b"a"))) == (done(1, b"1:a"),) * 2
     assert executor.execute(2, batch(operation(1, b"a"))) == (done(1, b"1:a"),)
     assert machine.received == [b"a"]
-
-
-def run(number: int, *bodies: bytes, first_unanswered: int = 0) -> Operations:
-    """Consecutive operations of session 1."""
-    return Operations(1, number, first_unanswered, "echo", bodies)
 
 
 def test_only_new_operations_are_executed_and_settled_ones_are_not_answered() -> None:
@@ -406,13 +359,6 @@ def test_the_requested_digest_covers_the_sessions() -> None:
     first.execute(1, batch(DigestRequest()))
     second.execute(1, batch(CloseSession(1), DigestRequest()))
     assert first.digest_after(1) != second.digest_after(1)
-
-
-class Newer(Echoes):
-    """A version that computes its digest in another way."""
-
-    def digest(self) -> int:
-        return 1000 + len(self.received)
 
 
 class Changed(Echoes):

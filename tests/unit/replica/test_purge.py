@@ -24,7 +24,8 @@ from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.tombstones import is_compacted, revisions_in
 from redpaxos.paxos.values import Append, Command, Trim, Upgrade
 from tests.unit.node_context import FIRST
-from tests.unit.requests.test_retention import Node, command, leading
+from tests.unit.replica.stored_slots import rows
+from tests.unit.requests.retention_node import Node, command, leading
 
 PLAIN = Command("", b'"secret"')
 VALUES = tuple(b'"secret %d"' % number for number in range(1000))
@@ -43,10 +44,6 @@ def trim(leader, before=None, *, truncates=True):
     if truncates:
         leader.store.write([Truncated(LOG, leader.replica.next_slot)], sync=True)
     leader.receive(TrimLog(7, before or leader.replica.next_revision, False), "c")
-
-
-def rows(node):
-    return {slot.slot: slot for slot in node.store.learned(LOG, 0, 1 << 20) if slot.command_count}
 
 
 def answer(leader, append):

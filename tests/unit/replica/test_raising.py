@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.sessions import raised_in
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, Upgrade
-from tests.unit.replica.test_executor import OPEN, Echoes, batch, done, operation, run
+from tests.unit.replica.execution import OPEN, Echoes, MuteError, batch, done, operation, run
 
 
 class Picky(Echoes):
@@ -171,13 +171,6 @@ def test_an_exception_of_the_key_value_store_stops_the_node(monkeypatch):
     monkeypatch.setattr(KeyValue, "_carry_out", lambda *_: 1 // 0)
     with pytest.raises(MachineError, match="ZeroDivisionError"):
         exception_of(upgraded(KeyValue()), encode(Put("k", b"v")))
-
-
-class MuteError(Exception):
-    def __str__(self):
-        raise MuteError
-
-    __repr__ = __str__
 
 
 @pytest.mark.parametrize(

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import encode_batch, trimmed_value
+from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.messages.backups import ExecuteVotes, ReadBackup, ReadVotes, SavedVote, Section
@@ -14,19 +14,12 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import OpenSession, Operations, Trim
 from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store
-from tests.unit.requests.test_retention import Node, command
-
-
-def vote(slot, *actions, ballot=FIRST):
-    return SavedVote(slot, ballot, encode_batch(ballot, actions, 0))
+from tests.unit.replica.stored_slots import execute, vote
+from tests.unit.requests.retention_node import Node, command
 
 
 def learn(node, slot, *actions):
     node.receive(Chosen(slot, FIRST, vote(slot, *actions).value))
-
-
-def execute(node, *votes, backup=1):
-    return node.receive(ExecuteVotes(7, backup, votes), "c")[0]
 
 
 def read(node, section, position=0, backup=1):

@@ -2,46 +2,24 @@
 
 import pytest
 
-from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.assembly import assemble_learner
 from redpaxos.paxos.batch import chosen_slot, decode_batch
-from redpaxos.paxos.effects import EVERYONE, NOTHING, merge_effects, sending, sending_local
+from redpaxos.paxos.effects import NOTHING, sending_local
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.members import first_members
-from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Elected, Expired, Propose, Upgraded
-from redpaxos.paxos.messages.wire import AskReport, Decided, FindLeader
+from redpaxos.paxos.messages.local import Propose, Upgraded
+from redpaxos.paxos.messages.wire import Decided, FindLeader
 from redpaxos.paxos.replica.executor import Executor
-from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.formats import KNOWN_RELEASES, recorded_release, release_of_store, store_format
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotWriter, check_snapshot, origin_of
 from redpaxos.paxos.values import Batch, Upgrade
-from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep
+from tests.unit.node_context import BLUE, FIRST, batch, context, empty_store, keep
+from tests.unit.replica.upgrade_leader import ASKS, Leader
 
 ALL_NEW = {"a1": 2, "a2": 2, "a3": 2}
-ASKS = sending(EVERYONE, AskReport())
 PROPOSES = sending_local(Propose((Upgrade(2),)))
-
-
-class Leader:
-    def __init__(self, next_slot=5, boot_count=2, offers=(), members=MEMBERS, records=(), **settings):
-        self.context = context(settings=Settings(**settings), membership=first_members(members))
-        store = MemoryStorage("demo", "p1", "store-1", boot_count)
-        store.write(records, sync=True)
-        self.role = ClusterUpgrade(self.context, lambda: next_slot, store)
-        self.at_start = self.role.handle("p1", Begin())
-        self.context.releases.offered.update(offers)
-        self.at_election = self.role.handle("p1", Elected(FIRST, next_slot))
-
-    def beats(self, count, offers):
-        """Return the effects of `count` heartbeats. Before each one, nodes make these offers."""
-        effects = []
-        for _ in range(count):
-            self.context.releases.offered |= offers
-            effects.append(self.role.handle("p1", Expired(HEARTBEAT)))
-        return merge_effects(effects)
 
 
 def test_the_leader_asks_every_node_and_then_proposes_the_upgrade():

@@ -15,7 +15,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Upgrade
 from tests.unit.node_context import FIRST, context, empty_store
-from tests.unit.requests.test_classes import Sum, add, changes_of
+from tests.unit.requests.class_node import Sum, add, changes_of
 
 GONE = missing_class("it is gone")
 

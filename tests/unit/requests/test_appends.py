@@ -4,95 +4,34 @@ import json
 
 import pytest
 
-from redpaxos.paxos.assembly import assemble_proposer
-from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.batch import append_start, decode_batch, encode_batch, entries_from, trimmed_value
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import (
     Deposed,
     Elected,
     Executed,
-    Expired,
     Following,
-    JsonCommands,
     Piggyback,
-    Propose,
     Refusal,
     RefusalCause,
     Refused,
-    StartCampaign,
 )
 from redpaxos.paxos.messages.log import ReadSlots, TrimLog
 from redpaxos.paxos.messages.wire import (
     NO_PREDECESSOR,
-    Accept,
-    Accepted,
     Decided,
-    Outcome,
     OutcomeKind,
-    Promise,
     SubmitAppend,
 )
-from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.replica.appender import Appender
-from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.values import Append, Command, DigestRequest, Entry, Upgrade
-from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store, end_cycle, started
-from tests.unit.requests.test_commands import sweeps
-from tests.unit.requests.test_retention import Node
-
-
-class Announcing(Node):
-    """A proposer that records its announcements."""
-
-    def __init__(self, **settings):
-        self.announced = []
-        super().__init__(assemble_proposer, "p1", **settings)
-
-    def receive(self, message, source="p1"):
-        effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
-        self.announced += messages(effects)
-        said = [send.message for send in effects.send]
-        for accept in [one for one in said if isinstance(one, Accept)]:
-            for acceptor in ("a1", "a2"):
-                said += self.receive(Accepted(accept.ballot, accept.slot, accept.slot), acceptor)
-        return said + self.receive(Expired(PURGE)) if PURGE in started(effects) else said
-
-
-class Leader(Announcing):
-    """The leader of a cluster whose release supports appends."""
-
-    def __init__(self, **settings):
-        super().__init__(**settings)
-        self.receive(StartCampaign(ZERO))
-        for acceptor in ("a1", "a2"):
-            self.receive(Promise(FIRST, 0, END_SLOT, ()), acceptor)
-        self.receive(Propose((Upgrade(APPEND_RELEASE),)))
-        self.context.releases.cluster = APPEND_RELEASE
-        self.context.releases.executed = APPEND_RELEASE
-
-    def publish(self, *requests):
-        """Publish requests in one cycle, and return the responses on their reply channels."""
-        self.announced = []
-        self.receive(published(*requests))
-        return [text for channel, text in self.announced if channel.startswith("reply:")]
-
-    def submit(self, append):
-        (outcome,) = [one for one in self.receive(SubmitAppend(append, 1, 1), "c") if isinstance(one, Outcome)]
-        return outcome
-
-
-def messages(effects):
-    announce = effects.announce
-    return [(each.json_channel, json.loads(text)) for each in announce for text in (each.payload, *each.more)]
-
-
-def published(*requests):
-    proposals = [parse_request(json.dumps({"reply": "me"} | request).encode()) for request in requests]
-    return JsonCommands(tuple(each.command for each in proposals), tuple(each.reply for each in proposals))
+from redpaxos.paxos.values import Append, Command, DigestRequest, Entry
+from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store, end_cycle
+from tests.unit.requests.append_leader import Announcing, Leader, messages, published
+from tests.unit.requests.command_handlers import sweeps
+from tests.unit.requests.retention_node import Node
 
 
 def log_of(node, revision=1):

@@ -12,9 +12,9 @@ from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Append, Command, Part, Trim, Upgrade
 from tests.unit.node_context import FIRST, started
-from tests.unit.replica.test_recovery import execute, vote
-from tests.unit.requests.test_backups import restoring
-from tests.unit.requests.test_retention import Node, command
+from tests.unit.replica.stored_slots import execute, vote
+from tests.unit.requests.restoring_node import restoring
+from tests.unit.requests.retention_node import Node, command
 
 MINUTE = 60_000
 

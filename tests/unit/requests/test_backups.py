@@ -8,9 +8,10 @@ from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.requests.backups import ABANDON, BackupHandler, DecreeSource
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Promised, Truncated, Voted
-from redpaxos.paxos.values import Append, Command, Trim, Upgrade
+from redpaxos.paxos.values import Append, Command, Trim
 from tests.unit.node_context import BLUE, FIRST, GREEN, batch, context, empty_store
-from tests.unit.requests.test_retention import Node, command, leading
+from tests.unit.requests.restoring_node import restoring
+from tests.unit.requests.retention_node import Node, command, leading
 
 
 def read(node, section, backup=0):
@@ -50,13 +51,6 @@ def test_the_leader_loads_one_slot_at_the_end_of_the_log_once():
         1,
         0,
     ]
-
-
-def restoring(release=APPEND_RELEASE, **settings):
-    node = leading(**settings)
-    node.receive(Propose((Upgrade(release),)))
-    node.replica.executor.key_value.execute(encode(Restore("x", 0)))
-    return node
 
 
 def test_the_leader_loads_batches_and_single_entries_into_one_slot():

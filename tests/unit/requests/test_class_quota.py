@@ -12,7 +12,7 @@ from redpaxos.paxos.messages.wire import Results
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import Batch, Operations, Upgrade
 from tests.unit.node_context import FIRST, context
-from tests.unit.requests.test_classes import Node
+from tests.unit.requests.class_node import Node
 
 ADVICE = b"redpaxos quota set"
 

@@ -2,8 +2,7 @@
 
 import pytest
 
-from redpaxos.actors.storage.memory import MemoryStorage
-from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer, sending, sending_local
+from redpaxos.paxos.effects import NOTHING, Effects, Send, sending, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import (
     Chosen,
@@ -28,48 +27,21 @@ from tests.unit.node_context import (
     FIRST,
     MEMBERS,
     RED,
-    SETTINGS,
     batch,
     context,
     empty_store,
     end_cycle,
 )
-
-SWEEPING = Effects(timers=(StartTimer(SWEEP, SETTINGS.request_timeout_seconds / 4),))
-BLUE_ENTRY = Entry(1, 0, FIRST, BLUE.id, BLUE.value)
-
-
-def new_handler(store_reader: MemoryStorage | None = None, settings: Settings = SETTINGS) -> CommandHandler:
-    """The command handler of node p1, which knows no leader."""
-    return CommandHandler(LOG, context(settings=settings), store_reader or empty_store())
-
-
-def leading(store_reader: MemoryStorage | None = None, settings: Settings = SETTINGS) -> CommandHandler:
-    """The command handler of a node that leads."""
-    handler = new_handler(store_reader, settings)
-    handler.handle("p1", Elected(FIRST, 0))
-    handler.handle("p1", Following("p1"))
-    return handler
-
-
-def following() -> CommandHandler:
-    """The command handler of a node that follows p2."""
-    handler = new_handler()
-    handler.handle("p1", Following("p2"))
-    return handler
-
-
-def with_blue_executed() -> MemoryStorage:
-    """A store whose log begins with BLUE."""
-    store_reader = empty_store()
-    replica = Replica(LOG, store_reader)
-    end_cycle(store_reader, replica, replica.handle("p1", Chosen(0, FIRST, batch(BLUE))))
-    return store_reader
-
-
-def submit(*commands: Command, attempt: int = 1, incarnation: int = 1) -> Submit:
-    """A client's commands for this incarnation of the node."""
-    return Submit(commands, attempt, incarnation)
+from tests.unit.requests.command_handlers import (
+    BLUE_ENTRY,
+    SWEEPING,
+    following,
+    leading,
+    new_handler,
+    submit,
+    sweeps,
+    with_blue_executed,
+)
 
 
 def outcome(kind: OutcomeKind, reason: str, *attempts: int, command: Command = BLUE, leader: str = "") -> Outcome:
@@ -80,14 +52,6 @@ def outcome(kind: OutcomeKind, reason: str, *attempts: int, command: Command = B
 def done(*attempts: int, leader: str = "p1", is_repeat: bool = False) -> Outcome:
     """The outcome of BLUE."""
     return Outcome(BLUE.id, OutcomeKind.DONE, (BLUE_ENTRY,), "", leader, attempts or (1,), is_repeat=is_repeat)
-
-
-def sweeps(handler: CommandHandler, count: int) -> Effects:
-    """The effects of this many sweeps."""
-    effects = NOTHING
-    for _ in range(count):
-        effects += handler.handle("p1", Expired(SWEEP))
-    return effects
 
 
 # ---- requests --------------------------------------------------------------------------------------------------------

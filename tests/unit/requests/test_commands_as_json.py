@@ -2,7 +2,6 @@
 
 import json
 import sys
-from typing import Any
 
 import pytest
 
@@ -15,12 +14,13 @@ from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context
-from tests.unit.requests.test_commands import (
+from tests.unit.requests.command_handlers import (
     BLUE_ENTRY,
     SWEEPING,
     following,
     leading,
     new_handler,
+    rejections,
     submit,
     sweeps,
     with_blue_executed,
@@ -32,13 +32,6 @@ GREEN_ENTRY = Entry(1, 0, FIRST, "", GREEN.value)
 def json_request(command: Command | None) -> JsonRequest:
     """A proposal from the JSON channel."""
     return JsonRequest(command, eager=False)
-
-
-def rejections(effects: Effects) -> list[dict[str, Any]]:
-    """The rejections that are announced."""
-    return [
-        json.loads(announcement.payload) for announcement in effects.announce if announcement.json_channel == "rejected"
-    ]
 
 
 def test_the_leader_proposes_a_json_proposal() -> None:

@@ -10,16 +10,16 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Command, Entry
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context, empty_store
-from tests.unit.requests.test_commands import (
+from tests.unit.requests.command_handlers import (
     BLUE_ENTRY,
     following,
     leading,
     new_handler,
+    rejections,
     submit,
     sweeps,
     with_blue_executed,
 )
-from tests.unit.requests.test_commands_as_json import rejections
 
 BURST = tuple(Command(f"id-{number}", b"1") for number in range(2500))
 

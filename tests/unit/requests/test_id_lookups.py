@@ -14,7 +14,7 @@ from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.requests.id_lookups import IdLookupHandler
 from redpaxos.paxos.values import Command, Trim, Upgrade
 from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
-from tests.unit.requests.test_json_reads import NO_LEADER, TIMER, Leader
+from tests.unit.requests.read_leader import NO_LEADER, TIMER, Leader
 
 
 def lookup(command_id: str) -> JsonRead:

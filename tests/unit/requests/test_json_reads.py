@@ -1,21 +1,16 @@
 """A published read gets a bounded page with a quorum-confirmed end, or a refusal."""
 
 import json
-from typing import Any
 
 import pytest
 
 from redpaxos.paxos.batch import encode_batch
-from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Deposed, Elected, Expired, JsonRead, Message
+from redpaxos.paxos.messages.local import Chosen, Deposed, Expired, JsonRead
 from redpaxos.paxos.messages.log import Selection
-from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.published.announcements import chosen_text
-from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.requests.json_reads import NEXT_READ, JsonReadHandler
-from redpaxos.paxos.requests.queries import EndConfirmed, QueryHandler
-from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.requests.json_reads import NEXT_READ
+from redpaxos.paxos.requests.queries import EndConfirmed
 from redpaxos.paxos.values import Command, Entry, Trim, Upgrade
 from tests.unit.node_context import (
     BLUE,
@@ -24,55 +19,13 @@ from tests.unit.node_context import (
     GREEN,
     RED,
     batch,
-    context,
-    empty_store,
-    end_cycle,
     started,
 )
+from tests.unit.requests.read_leader import NO_LEADER, TIMER, Leader
 
-NO_LEADER = {"read": 1, "reason": "unknown: no leader is confirmed by a quorum, try later"}
 OVERLOADED = {"read": 1, "reason": "unknown: overloaded, try later"}
 CLUSTER_ID = "0123456789abcdef"
 READ = JsonRead(Selection(1), "me")
-TIMER = Expired(NEXT_READ)
-
-
-class Leader:
-    """The roles that a published read passes through, with a log of the given slots."""
-
-    def __init__(self, *values: bytes) -> None:
-        self.store = empty_store()
-        self.time = CycleTime()
-        node = context(time=self.time)
-        self.cluster_id = node.cluster_id
-        replica = Replica(LOG, self.store)
-        self.queries = QueryHandler(node, replica.executor, 0)
-        self.roles = RoleGroup("p1", [replica, self.queries, JsonReadHandler(node, self.store)])
-        self.round = 0
-        self.cycle(Elected(FIRST, 0))
-        for slot, value in enumerate(values):
-            self.cycle(Chosen(slot, FIRST, value))
-
-    def cycle(self, message: Message, source: str = "p1") -> list[Any]:
-        """Handle the message, and return what was published."""
-        self.effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
-        for send in self.effects.send:
-            if isinstance(send.message, ConfirmLeader):
-                self.round = send.message.number
-        assert {reply.json_channel for reply in self.effects.announce} <= {"reply:me", "reply:other"}
-        return [json.loads(reply.payload) for reply in self.effects.announce]
-
-    def confirm(self) -> list[Any]:
-        """Let a quorum confirm the latest round. One acceptor is not enough."""
-        assert self.cycle(LeaderConfirmed(FIRST, self.round), "a1") == []
-        return self.cycle(LeaderConfirmed(FIRST, self.round), "a2")
-
-    def read(self, revision: int, request_id: str = "", limit: int = 0) -> Any:
-        """Return the response to a read."""
-        assert self.cycle(TIMER) == self.cycle(JsonRead(Selection(revision, limit), "me", request_id)) == []
-        (answer,) = self.confirm()
-        assert self.queries.is_idle
-        return answer
 
 
 def test_a_page_has_entries_as_they_are_announced() -> None:

@@ -7,7 +7,7 @@ from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.requests.key_expiry import NEXT_TICK, KeyExpiry
 from redpaxos.paxos.values import Batch, Tick, Upgrade
 from tests.unit.node_context import started
-from tests.unit.requests.test_retention import leading
+from tests.unit.requests.retention_node import leading
 
 
 def with_keys(count, ttl):

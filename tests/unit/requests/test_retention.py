@@ -1,111 +1,27 @@
 """The leader decides what to trim, and all replicas, including lagging ones, get the same revisions and ids."""
 
-import json
-
 import pytest
 
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.batch import encode_batch, trimmed_value
-from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Chosen, Expired, Propose, StartCampaign, StepDown
+from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Expired, Propose, StartCampaign, StepDown
 from redpaxos.paxos.messages.log import LogStart, TrimLog
 from redpaxos.paxos.messages.wire import (
-    Accept,
-    Accepted,
     AskChosen,
-    AskReport,
     ChosenPage,
     Decided,
-    Echo,
-    Outcome,
     Promise,
-    ReadLog,
-    Report,
-    Submit,
     Vote,
 )
 from redpaxos.paxos.releases import ID_RELEASE
-from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.retention import Retention
-from redpaxos.paxos.settings import Settings, shared_values
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.values import Command, Trim, Upgrade
-from tests.unit.node_context import FIRST, context, empty_store, end_cycle, started
-
-DAY = 24 * 60 * 60 * 1000
-
-
-def command(name):
-    return Command(name, b'"secret %b"' % name.encode())
-
-
-def report(settings, kind="proposer", actors=("acceptor", "proposer"), **more):
-    """Return an actor's report. Without settings, it is that of a node before release 8."""
-    shared = {"settings": shared_values(settings)} if settings else {}
-    return Report(json.dumps({"kind": kind, "actors": actors, **shared, **more}).encode())
-
-
-class Node:
-    """The log's roles on a store. Two acceptors vote for whatever they propose, and have the same settings."""
-
-    def __init__(self, assemble=assemble_learner, name="a1", **settings):
-        self.store, self.context, self.assemble = empty_store(), context(name, settings=Settings(**settings)), assemble
-        self.restart()
-
-    def restart(self):
-        self.roles = self.assemble(self.context, LOG, self.store)
-        self.replica = self.roles.role(Replica)
-        self.receive(Begin())
-
-    def receive(self, message, source="p1"):
-        """Deliver a message, run the purge, and return all resulting messages."""
-        effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
-        while self.replica.backlog:
-            effects += end_cycle(self.store, self.roles, self.roles.work())
-        said = [send.message for send in effects.send]
-        for accept in [one for one in said if isinstance(one, Accept)]:
-            for acceptor in ("a1", "a2"):
-                said += self.receive(Accepted(accept.ballot, accept.slot, accept.slot), acceptor)
-        return said + self.receive(Expired(PURGE)) if PURGE in started(effects) else said
-
-    def propose(self, *commands):
-        return [one.entries[0] for one in self.receive(Submit(commands, 1, 1), "c") if isinstance(one, Outcome)]
-
-    def wait(self, days=0):
-        self.context.time.milliseconds += int(days * DAY)
-        # The first check asks the other nodes, and the second one counts their votes.
-        for _ in range(20):
-            said = self.receive(Expired(HEARTBEAT))
-            for acceptor in ("a1", "a2"):
-                self.receive(Echo(self.roles.role(LogProposer).phase.ballot), acceptor)
-                if AskReport() in said:
-                    self.receive(report(self.context.settings), acceptor)
-
-    def read(self, revision):
-        (page,) = self.receive(ReadLog(7, revision), "c")
-        return page if isinstance(page, LogStart) else [(entry.revision, entry.id) for entry in page.entries]
-
-    def stored(self):
-        return b"".join(slot.value for slot in self.store.learned(LOG, 0, 1 << 20))
-
-    def learn_from(self, other):
-        self.receive(other.receive(AskChosen(self.replica.next_slot), "a1")[0])
-
-
-def leading(*batches, **settings):
-    """Return a leader that has one slot for each of these strings, with a command for each character."""
-    node = Node(assemble_proposer, "p1", **settings)
-    node.receive(StartCampaign(ZERO))
-    for acceptor in ("a1", "a2"):
-        node.receive(Promise(FIRST, 0, END_SLOT, ()), acceptor)
-    assert node.receive(TrimLog(7, 1, False), "c") == [], "a cluster of release 1 does not trim"
-    node.receive(Propose((Upgrade(2),)))
-    for names in batches:
-        node.receive(Propose(tuple(map(command, names))))
-    return node
+from tests.unit.node_context import FIRST
+from tests.unit.requests.retention_node import DAY, Node, command, leading
 
 
 def test_trimmed_values_leave_the_store_and_a_late_reader_is_told_where_the_log_begins():

@@ -16,8 +16,8 @@ from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Append, Command, DigestRequest, Part, Trim, Upgrade
 from tests.unit.node_context import FIRST, SETTINGS, empty_store, end_cycle, keep, started
-from tests.unit.requests import test_json_reads
-from tests.unit.requests.test_streams import NOON, StreamLeader, entries_of, to
+from tests.unit.requests import read_leader
+from tests.unit.requests.stream_leader import NOON, StreamLeader, entries_of, to
 
 PLAIN = Command("", b"0")
 
@@ -135,10 +135,10 @@ def test_the_versions_that_an_unfinished_restore_has_skipped_count_as_trimmed(ke
 
 def test_a_published_read_of_a_stream_has_versions_in_place_of_revisions():
     slots = [(Upgrade(8),), (to("a", 1, 2, 3),), (Trim(2, 1),)]
-    leader = test_json_reads.Leader(*[encode_batch(FIRST, actions, 0, NOON) for actions in slots])
+    leader = read_leader.Leader(*[encode_batch(FIRST, actions, 0, NOON) for actions in slots])
 
     def answer(version, limit):
-        leader.cycle(test_json_reads.TIMER)
+        leader.cycle(read_leader.TIMER)
         leader.cycle(JsonRead(Selection(version, limit, "a"), "me"))
         return leader.confirm()[0]
 

@@ -2,9 +2,9 @@
 
 import pytest
 
-from redpaxos.paxos.batch import chosen_slot, encode_batch, entries_from
+from redpaxos.paxos.batch import chosen_slot, encode_batch
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Following, Propose, Refusal, RefusalCause
+from redpaxos.paxos.messages.local import Chosen, Following, Refusal, RefusalCause
 from redpaxos.paxos.messages.wire import Decided, OutcomeKind
 from redpaxos.paxos.notes import Run, decode_notes, encode_notes, has_runs
 from redpaxos.paxos.releases import STREAM_RELEASE
@@ -12,42 +12,10 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import Learned
-from redpaxos.paxos.values import Append, Command, DigestRequest, Part, Upgrade
-from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store, end_cycle
-from tests.unit.requests.test_appends import Announcing, Leader, published
-
-NOON = 1_800_000_000_000
-
-
-class StreamLeader(Leader):
-    """The leader of a cluster whose release supports streams. Its wall clock stands at noon."""
-
-    def __init__(self, **settings):
-        super().__init__(**settings)
-        self.receive(Propose((Upgrade(STREAM_RELEASE),)))
-        self.context.releases.cluster = STREAM_RELEASE
-        self.context.releases.executed = STREAM_RELEASE
-        self.context.time.unix_milliseconds = NOON
-
-    def write(self, *actions):
-        """Choose one slot with these actions."""
-        self.receive(Propose(actions))
-        while self.replica.backlog:
-            end_cycle(self.store, self.roles, self.roles.work())
-
-
-def to(stream, *values, if_version=None, id=""):
-    """Return an append of these numbers to a stream."""
-    texts = tuple(b"%d" % value for value in values)
-    return Append(id, texts, len(values) > 1, parts=(Part(stream, len(values), if_version),))
-
-
-def entries_of(node, revision=1):
-    return entries_from(LOG, revision, 1 << 20, node.store)
-
-
-def places(node, revision=1):
-    return [(entry.stream, entry.version) for entry in entries_of(node, revision)]
+from redpaxos.paxos.values import Append, Command, DigestRequest, Part
+from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store
+from tests.unit.requests.append_leader import Announcing, Leader, published
+from tests.unit.requests.stream_leader import NOON, StreamLeader, entries_of, places, to
 
 
 def transfer(name, ann, bob):

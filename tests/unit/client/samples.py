@@ -1,0 +1,8 @@
+"""Sample values for the tests of a client's requests."""
+
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.groups import decree_group
+from redpaxos.paxos.values import Entry
+
+ENTRY = Entry(1, 0, Ballot(1, "n1"), "r", b'"blue"')
+DECREE = decree_group("colour")

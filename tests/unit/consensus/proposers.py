@@ -1,0 +1,18 @@
+"""Build a proposer that leads the log."""
+
+from redpaxos.paxos.ballot import END_SLOT, ZERO
+from redpaxos.paxos.consensus.log_proposer import LogProposer
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import StartCampaign
+from redpaxos.paxos.messages.wire import Promise, Vote
+from redpaxos.paxos.settings import Settings
+from tests.unit.node_context import FIRST, context, empty_store
+
+
+def leading(*found: Vote, time=None, **settings: int) -> LogProposer:
+    """Return a proposer that leads at FIRST."""
+    proposer = LogProposer(LOG, context(settings=Settings(**settings), time=time), empty_store())
+    proposer.handle("p1", StartCampaign(ZERO))
+    for acceptor in ("a1", "a2"):
+        proposer.handle(acceptor, Promise(FIRST, 0, END_SLOT, found))
+    return proposer

@@ -1,0 +1,31 @@
+"""A leader that finalizes upgrades."""
+
+from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.paxos.effects import EVERYONE, merge_effects, sending
+from redpaxos.paxos.members import first_members
+from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Elected, Expired
+from redpaxos.paxos.messages.wire import AskReport
+from redpaxos.paxos.replica.upgrade import ClusterUpgrade
+from redpaxos.paxos.settings import Settings
+from tests.unit.node_context import FIRST, MEMBERS, context
+
+ASKS = sending(EVERYONE, AskReport())
+
+
+class Leader:
+    def __init__(self, next_slot=5, boot_count=2, offers=(), members=MEMBERS, records=(), **settings):
+        self.context = context(settings=Settings(**settings), membership=first_members(members))
+        store = MemoryStorage("demo", "p1", "store-1", boot_count)
+        store.write(records, sync=True)
+        self.role = ClusterUpgrade(self.context, lambda: next_slot, store)
+        self.at_start = self.role.handle("p1", Begin())
+        self.context.releases.offered.update(offers)
+        self.at_election = self.role.handle("p1", Elected(FIRST, next_slot))
+
+    def beats(self, count, offers):
+        """Return the effects of `count` heartbeats. Before each one, nodes make these offers."""
+        effects = []
+        for _ in range(count):
+            self.context.releases.offered |= offers
+            effects.append(self.role.handle("p1", Expired(HEARTBEAT)))
+        return merge_effects(effects)

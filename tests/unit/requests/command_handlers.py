@@ -1,0 +1,66 @@
+"""Build command handlers in each state, and submit commands to them."""
+
+import json
+from typing import Any
+
+from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.paxos.effects import NOTHING, Effects, StartTimer
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Chosen, Elected, Expired, Following
+from redpaxos.paxos.messages.wire import Submit
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.requests.commands import SWEEP, CommandHandler
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.values import Command, Entry
+from tests.unit.node_context import BLUE, FIRST, SETTINGS, batch, context, empty_store, end_cycle
+
+SWEEPING = Effects(timers=(StartTimer(SWEEP, SETTINGS.request_timeout_seconds / 4),))
+BLUE_ENTRY = Entry(1, 0, FIRST, BLUE.id, BLUE.value)
+
+
+def new_handler(store_reader: MemoryStorage | None = None, settings: Settings = SETTINGS) -> CommandHandler:
+    """The command handler of node p1, which knows no leader."""
+    return CommandHandler(LOG, context(settings=settings), store_reader or empty_store())
+
+
+def leading(store_reader: MemoryStorage | None = None, settings: Settings = SETTINGS) -> CommandHandler:
+    """The command handler of a node that leads."""
+    handler = new_handler(store_reader, settings)
+    handler.handle("p1", Elected(FIRST, 0))
+    handler.handle("p1", Following("p1"))
+    return handler
+
+
+def following() -> CommandHandler:
+    """The command handler of a node that follows p2."""
+    handler = new_handler()
+    handler.handle("p1", Following("p2"))
+    return handler
+
+
+def with_blue_executed() -> MemoryStorage:
+    """A store whose log begins with BLUE."""
+    store_reader = empty_store()
+    replica = Replica(LOG, store_reader)
+    end_cycle(store_reader, replica, replica.handle("p1", Chosen(0, FIRST, batch(BLUE))))
+    return store_reader
+
+
+def submit(*commands: Command, attempt: int = 1, incarnation: int = 1) -> Submit:
+    """A client's commands for this incarnation of the node."""
+    return Submit(commands, attempt, incarnation)
+
+
+def sweeps(handler: CommandHandler, count: int) -> Effects:
+    """The effects of this many sweeps."""
+    effects = NOTHING
+    for _ in range(count):
+        effects += handler.handle("p1", Expired(SWEEP))
+    return effects
+
+
+def rejections(effects: Effects) -> list[dict[str, Any]]:
+    """The rejections that are announced."""
+    return [
+        json.loads(announcement.payload) for announcement in effects.announce if announcement.json_channel == "rejected"
+    ]
