@@ -23,7 +23,7 @@ from benchmarks.failover import CLUSTER, running_cluster, wait_until
 from redpaxos.client import Client
 from redpaxos.kv import Put
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import MEMBERS, Cluster
+from tests.helpers.cluster import MEMBERS, Cluster
 
 _KEY_COUNT = 100_000
 _DEADLINE_SECONDS = 600.0

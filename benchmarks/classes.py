@@ -19,8 +19,8 @@ from rich.table import Table
 from benchmarks.conditions import gather, load_average
 from benchmarks.systems.checkout import Checkout
 from benchmarks.systems.processes import Child, cpu_seconds_of
-from tests.integration.cluster import Cluster, eventually
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.servers import RedisServer
 
 _LOAD_DIRECTORY = Path(__file__).parent / "load"
 _READY_SECONDS = 60.0

@@ -24,8 +24,8 @@ from benchmarks.systems.processes import ProcessError
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import MEMBERS, Cluster
-from tests.servers import RedisServer
+from tests.helpers.cluster import MEMBERS, Cluster
+from tests.helpers.servers import RedisServer
 
 CLUSTER = "failover"
 HOW = ("kill", "stop", "transfer")

@@ -31,8 +31,8 @@ import redpaxos
 from redpaxos.apscheduler import JobStore
 from redpaxos.apscheduler.timetable import BATCH_COUNT, Move, Receipt, Stored, Timetable, Value
 from redpaxos.client import Client
-from tests.integration.cluster import Cluster
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster
+from tests.helpers.servers import RedisServer
 
 _CLUSTER = "bench"
 _TIMEOUT_SECONDS = 120.0

@@ -20,7 +20,7 @@ from msgspec import Struct
 
 from benchmarks.load.wire import connect
 from benchmarks.systems.processes import Child, cpu_seconds_of
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 _CLONE_NEWNET = 0x40000000
 _PR_SET_TIMERSLACK = 29

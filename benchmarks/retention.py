@@ -16,8 +16,8 @@ from msgspec import Struct
 from benchmarks.conditions import gather
 from benchmarks.load.wire import Wire
 from redpaxos.client import Client
-from tests.integration.cluster import Cluster, eventually
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.servers import RedisServer
 
 # The first letter of a node's name says which roles it has.
 LAYOUTS = {

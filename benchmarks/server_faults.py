@@ -22,9 +22,9 @@ from benchmarks.failover import CLUSTER, Load
 from benchmarks.systems.processes import Child
 from redpaxos.admin.report import read_reports
 from redpaxos.cli.options import quieten_transport
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.proxy import Proxy
-from tests.servers import RedisServer
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.proxy import Proxy
+from tests.helpers.servers import RedisServer
 
 # The move comes first, because a node with a long log takes long to restart.
 FAULTS = ("moved", "killed", "restarted", "frozen", "cut-from-some", "cut-from-all", "slow")

@@ -6,7 +6,7 @@ votes, and they continue as if they had handled it themselves. So the fast path 
 stale acceptors, reads or elections.
 
 A slot that is chosen on the fast path leaves the roles in the state that they would have reached themselves.
-tests/properties/test_fast_path.py checks this.
+tests/verification/properties/test_fast_path.py checks this.
 
 Roles that only observe the log receive the last slot later. Until then, `RoleGroup.missed` keeps it (role_group.py).
 """

@@ -14,10 +14,11 @@ import pytest
 from redpaxos.client import shared
 from redpaxos.rpc import thread
 from redpaxos.rpc.futures import wait_for
-from tests.needs import is_there
-from tests.releases import EARLIER, Release
-from tests.servers import UNMARKED, RedisServer
-from tests.stores import shrink_journals
+from tests.helpers import hypothesis_profiles  # noqa: F401 - the import selects the profile.
+from tests.helpers.needs import is_there
+from tests.helpers.releases import EARLIER, Release
+from tests.helpers.servers import UNMARKED, RedisServer
+from tests.helpers.stores import shrink_journals
 
 # Without bytecode, each of the many processes that tests start would compile redpaxos again.
 sys.dont_write_bytecode = False
@@ -44,7 +45,8 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 def pytest_configure(config: pytest.Config) -> None:
     config.addinivalue_line(
-        "markers", "needs(*names): is skipped where one of these programs or abilities is missing; see tests/needs.py"
+        "markers",
+        "needs(*names): is skipped where one of these programs or abilities is missing; see tests/helpers/needs.py",
     )
     # A shell lets its background jobs ignore Ctrl-C, and so would every process that a test starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
@@ -146,5 +148,5 @@ def redis_server() -> Iterator[RedisServer]:
 
 @pytest.fixture(scope="session")
 def releases(tmp_path_factory: pytest.TempPathFactory) -> dict[int, Release]:
-    """The earlier releases by their numbers, to run as nodes and clients; see tests/releases.py."""
+    """The earlier releases by their numbers, to run as nodes and clients; see tests/helpers/releases.py."""
     return {number: Release(number, tmp_path_factory.mktemp(f"release-{number}")) for number in EARLIER}

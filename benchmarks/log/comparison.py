@@ -33,7 +33,7 @@ SINGLES, BATCHES, READS = "1,000 single proposals in flight", "ten batches of 10
 LETTERS, DOCUMENTS = "200 values of 4 KiB in flight, one repeated letter", "200 documents of 4 KiB in flight"
 IN_STREAMS = "1,000 proposals to 4,096 streams in flight"
 
-_BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/release_7/redpaxos-0.7.0-py3-none-any.whl"
+_BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/compatibility/release_7/redpaxos-0.7.0-py3-none-any.whl"
 _LOADS = {
     SINGLES: Load(1000),
     BATCHES: Load(10, 100),

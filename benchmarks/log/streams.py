@@ -14,7 +14,7 @@ from pathlib import Path
 from benchmarks.load.wire import command
 from benchmarks.log.base import BLANK_ID, BLANK_STREAM, Limit, Load, open_connection, receive, retry, with_new_ids
 from benchmarks.systems.redis_always import SYNCED, durability, server_version
-from tests.servers import RedisServer, ServerError, server_of_the_wheel
+from tests.helpers.servers import RedisServer, ServerError, server_of_the_wheel
 
 _WAITAOF_VERSION = (7, 2)
 # Waits until the primary and one replica have synced, which is a quorum. The reply has the two counts.

@@ -29,7 +29,7 @@ class Checkout(Struct, frozen=True):
 
 
 THIS_CHECKOUT = Checkout(Path(__file__).parents[2])
-BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/release_5/redpaxos-0.5.0-py3-none-any.whl"
+BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/compatibility/release_5/redpaxos-0.5.0-py3-none-any.whl"
 
 
 def find_checkout(path: Path) -> Checkout:

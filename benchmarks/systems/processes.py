@@ -13,7 +13,7 @@ import msgspec
 from benchmarks.measuring import Job, Sample
 from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout
 from redpaxos.cli.demo.redis_server import die_with, end_child
-from tests.servers import free_port
+from tests.helpers.servers import free_port
 
 _READY_SECONDS = 20.0
 _STOP_SECONDS = 3.0

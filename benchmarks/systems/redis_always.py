@@ -5,7 +5,7 @@ from pathlib import Path
 
 from benchmarks.systems.base import Route
 from benchmarks.systems.processes import LoadProcess, python_load
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 SYNCED = ("--appendonly", "yes", "--appendfsync", "always")
 

@@ -11,7 +11,7 @@ from pathlib import Path
 from benchmarks.systems.base import Route
 from benchmarks.systems.processes import LoadProcess, python_load
 from benchmarks.systems.redis_always import SYNCED, durability, server_version, url_of
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 
 class RedlockServers:

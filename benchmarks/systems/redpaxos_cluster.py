@@ -13,8 +13,8 @@ from redpaxos.admin.health import Health
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import Cluster, eventually
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.servers import RedisServer
 
 CLUSTER = "bench"
 _READY_SECONDS = 20.0

@@ -1,7 +1,7 @@
 """Draws the manual's sequence diagrams. `python -m docs.drawing.ladders` runs each scenario with the real roles.
 
 A scenario decides only what is sent first, which messages are lost or delayed, and which timers expire. The roles do
-the rest. tests/readme/test_docs.py compares the pages with the scenarios.
+the rest. tests/project/manual/test_docs.py compares the pages with the scenarios.
 """
 
 import re

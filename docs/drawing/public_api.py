@@ -1,4 +1,4 @@
-"""List the public API. The site has a page for each module here, and tests/readme checks its docstrings."""
+"""List the public API. The site has a page for each module here, and tests/project/manual checks its docstrings."""
 
 import inspect
 from importlib import import_module

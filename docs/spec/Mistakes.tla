@@ -1,8 +1,9 @@
 ------------------------------ MODULE Mistakes ------------------------------
 (***************************************************************************)
 (* Mistakes of the field, each in place of one definition of RedPaxos.     *)
-(* tests/spec/test_mutants.py lists them, and requires that TLC finds     *)
-(* each. To keep the search short, it starts in the middle of a run.       *)
+(* tests/verification/spec/test_mutants.py lists them, and requires that   *)
+(* TLC finds each. To keep the search short, it starts in the middle of a  *)
+(* run.                                                                    *)
 (***************************************************************************)
 EXTENDS RedPaxos
 

@@ -1,8 +1,9 @@
 --------------------------- MODULE RedPaxosTrace ---------------------------
 (***************************************************************************)
 (* Is a real run a behaviour of RedPaxos? A trace has the messages that    *)
-(* actors sent about one group, in order; tests/spec/wire.py makes it from *)
-(* frames. Steps that are not in the trace (a vote whose answer was never  *)
+(* actors sent about one group, in order; tests/verification/spec/wire.py  *)
+(* makes it from frames.                                                   *)
+(* Steps that are not in the trace (a vote whose answer was never          *)
 (* sent, a promise that a proposer received) are put in between where the  *)
 (* next event needs them. A trace is accepted when its last event has      *)
 (* happened.                                                               *)

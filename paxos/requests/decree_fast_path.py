@@ -4,7 +4,7 @@ Almost every decree is proposed once, at its first ballot (paxos/consensus/first
 decree's seven roles. The fast path returns the same effects as the roles would. If any other message arrives, the fast
 path creates the roles and replays the earlier messages to them. The effects of that replay are discarded, because they
 have already been applied.
-tests/properties/test_decree_fast_path.py compares both paths.
+tests/verification/properties/test_decree_fast_path.py compares both paths.
 
 A decree has only slot 0, and its entry has revision 1. The budget limits the total size of this node's pending decree
 requests.

@@ -16,7 +16,7 @@ from redpaxos.paxos.consensus import thrifty_quorum
 from redpaxos.paxos.effects import StartTimer
 from redpaxos.paxos.settings import Settings
 from redpaxos.textbook import memory_network
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
 
 pytestmark = pytest.mark.slow
 

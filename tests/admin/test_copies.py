@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.admin.health import Health
 from redpaxos.admin.replicas import complete_copies, copies_line, replica_warnings
-from tests.monitoring.reports import MEMBERS, answer
+from tests.helpers.reports import MEMBERS, answer
 
 
 def cluster(*, deleted_slots=0, acceptors=None, proposer=None, learner=None):

@@ -8,9 +8,9 @@ from click.testing import CliRunner
 from redpaxos.admin.distance import priority_advice, round_trip_lines
 from redpaxos.admin.health import Health
 from redpaxos.cli import cli
-from tests.integration.cluster import Cluster, eventually
-from tests.monitoring.reports import answers
-from tests.proxy import Proxy
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.proxy import Proxy
+from tests.helpers.reports import answers
 
 OF_RELEASE_4 = {"address": "a", "problem": "", "sent": 10}
 

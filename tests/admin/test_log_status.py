@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.admin.health import Health
 from redpaxos.admin.replicas import replica_warnings
-from tests.monitoring.reports import MEMBERS, answer, answers
+from tests.helpers.reports import MEMBERS, answer, answers
 
 
 def health_with(**of_n2):

@@ -5,7 +5,7 @@ import shutil
 import pytest
 
 from redpaxos.admin.overview import Observer
-from tests.integration.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -9,8 +9,8 @@ from redpaxos.admin.health import Health
 from redpaxos.admin.report import read_reports
 from redpaxos.node.monitor import Monitor
 from redpaxos.paxos.settings import SHARED_SETTINGS, Settings, shared_values
-from tests.logs import own_records
-from tests.monitoring.reports import answer
+from tests.helpers.logs import own_records
+from tests.helpers.reports import answer
 
 
 def node(name, **settings):

@@ -5,7 +5,7 @@ import pytest
 from redpaxos.admin.health import Health
 from redpaxos.admin.overview import node_row
 from redpaxos.admin.report import read_reports
-from tests.monitoring.reports import answer, answers
+from tests.helpers.reports import answer, answers
 
 ALL = [*answers("n1"), *answers("n2"), *answers("n3")]
 LEADERLESS = {"leader": "", "phase": "idle"}

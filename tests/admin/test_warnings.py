@@ -13,8 +13,8 @@ from redpaxos.admin.overview import Observer
 from redpaxos.cli.logs import FoldingHandler, JsonLines
 from redpaxos.locks import Claim
 from redpaxos.node.monitor import Monitor
-from tests.logs import own_records
-from tests.monitoring.reports import answer, answers
+from tests.helpers.logs import own_records
+from tests.helpers.reports import answer, answers
 
 
 def monitor_of(report):

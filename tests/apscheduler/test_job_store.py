@@ -27,7 +27,7 @@ from redpaxos.apscheduler import JobStore, lateness, pace, reservations, timetab
 from redpaxos.apscheduler.timetable import Timetable
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import KeyValueStore
-from tests.integration.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.cluster import DEADLINE_SECONDS, eventually
 
 pytestmark = pytest.mark.slow
 

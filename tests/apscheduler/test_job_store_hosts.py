@@ -9,9 +9,9 @@ import pytest
 from apscheduler.schedulers.background import BackgroundScheduler
 
 from redpaxos.apscheduler import JobStore
-from tests.integration.cluster import Cluster
-from tests.jobs.fleet import TIMEOUT_SECONDS
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster
+from tests.helpers.fleet import TIMEOUT_SECONDS
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

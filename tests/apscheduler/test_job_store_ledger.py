@@ -5,8 +5,15 @@ from datetime import UTC, datetime
 
 import pytest
 
-from tests.jobs.fleet import rounds
-from tests.jobs.shop.web import REGULAR, STEP_MILLISECONDS, WORKER_COUNT, add_regular_jobs, make_scheduler, milliseconds
+from tests.helpers.fleet import rounds
+from tests.helpers.shop.web import (
+    REGULAR,
+    STEP_MILLISECONDS,
+    WORKER_COUNT,
+    add_regular_jobs,
+    make_scheduler,
+    milliseconds,
+)
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
@@ -22,7 +29,7 @@ def test_no_run_is_duplicated_and_only_a_killed_host_loses_some(fleet, seed, fau
         planner.start(paused=True)
         first = datetime.now(UTC).replace(microsecond=0)
         add_regular_jobs(planner, next_run_time=first)
-        fleet.start("-m", "tests.jobs.shop.web", count=2)
+        fleet.start("-m", "tests.helpers.shop.web", count=2)
         for number, fault in enumerate(fleet.faults(fault_count)):
             now = datetime.now(UTC).replace(microsecond=0)
             mails = [f"mail-{number}-{index}" for index in range(16)]

@@ -21,8 +21,8 @@ from redpaxos.paxos.messages.wire import FindLeader, WireMessage
 from redpaxos.rpc.connection import Connection
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import Cluster
-from tests.integration.scripted import script
+from tests.helpers.cluster import Cluster
+from tests.helpers.scripted import script
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 

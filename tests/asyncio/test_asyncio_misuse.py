@@ -7,7 +7,7 @@ import pytest
 import redpaxos.asyncio
 from redpaxos import AddressError, RejectedError
 from redpaxos.errors import NotAwaitedError
-from tests.integration.cluster import Cluster
+from tests.helpers.cluster import Cluster
 
 USES = ["lock", "kv", "propose", "decide", "log", "machine", "name", "close"]
 

@@ -12,9 +12,9 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from tests.jobs.fleet import TIMEOUT_SECONDS, rounds
-from tests.jobs.shop.batches import batch_of
-from tests.servers import RedisServer
+from tests.helpers.fleet import TIMEOUT_SECONDS, rounds
+from tests.helpers.servers import RedisServer
+from tests.helpers.shop.batches import batch_of
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
@@ -43,14 +43,23 @@ class Beats:
         }
         if scheduler == "DatabaseScheduler":
             fleet.environment |= {
-                "DJANGO_SETTINGS_MODULE": "tests.jobs.shop.settings",
+                "DJANGO_SETTINGS_MODULE": "tests.helpers.shop.settings",
                 "SHOP_DATABASE": str(self.database),
             }
-            fleet.start("-m", "tests.jobs.shop.admin", awaits_ready=False)
+            fleet.start("-m", "tests.helpers.shop.admin", awaits_ready=False)
             fleet.await_entries("migrated")
 
     def start(self, *prefix):
-        celery = (sys.executable, "-m", "celery", "--workdir", str(self.directory), "-q", "-A", "tests.jobs.shop.beats")
+        celery = (
+            sys.executable,
+            "-m",
+            "celery",
+            "--workdir",
+            str(self.directory),
+            "-q",
+            "-A",
+            "tests.helpers.shop.beats",
+        )
         beat = (*prefix, *celery, "beat", "--pidfile", "", "-S", f"redpaxos.celery:{self.scheduler}")
         self.fleet.start("-m", "redpaxos", "lock", "run", "beat", "--ttl", "2", "--", *beat, awaits_ready=False)
 

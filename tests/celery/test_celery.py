@@ -14,7 +14,7 @@ from redpaxos.celery import Scheduler
 from redpaxos.client import Client
 from redpaxos.kv import Condition
 from redpaxos.locks import Lock
-from tests.integration.cluster import Cluster
+from tests.helpers.cluster import Cluster
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

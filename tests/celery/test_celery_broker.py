@@ -12,7 +12,7 @@ from celery import Celery
 import redpaxos.celery.scheduler
 from redpaxos.celery import Scheduler
 from redpaxos.client import Client
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 pytestmark = pytest.mark.server

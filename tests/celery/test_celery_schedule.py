@@ -16,7 +16,7 @@ from celery.schedules import crontab, schedule
 from redpaxos.celery import Scheduler
 from redpaxos.client import Client
 from redpaxos.paxos.machines.kv.messages import SetQuota
-from tests.logs import records_of
+from tests.helpers.logs import records_of
 
 pytestmark = pytest.mark.slow
 

@@ -17,7 +17,7 @@ from django.db.models import QuerySet
 from django.test import override_settings
 
 from redpaxos.celery import DatabaseScheduler
-from tests.logs import records_of
+from tests.helpers.logs import records_of
 
 pytestmark = pytest.mark.slow
 

@@ -12,13 +12,13 @@ import pytest
 from celery import Celery
 
 from redpaxos.cli.demo.redis_server import start_child
-from tests.integration.cluster import Cluster
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 TIMEOUT_SECONDS = 120
-CELERY = ("-m", "celery", "-A", "tests.jobs.shop.tasks")
+CELERY = ("-m", "celery", "-A", "tests.helpers.shop.tasks")
 WORKER = (*CELERY, "worker", "--without-mingle", "--without-gossip", "--without-heartbeat", "--concurrency")
 
 
@@ -35,7 +35,7 @@ class Hosts:
         self.environment = {
             **os.environ,
             "PYTHONPATH": str(Path(__file__).parents[2]),
-            "DJANGO_SETTINGS_MODULE": "tests.jobs.shop.settings",
+            "DJANGO_SETTINGS_MODULE": "tests.helpers.shop.settings",
             "REDPAXOS_CLUSTER": cluster.name,
             "REDPAXOS_REDIS": cluster.server.url,
             "SHOP_BROKER": broker.url,
@@ -103,7 +103,7 @@ def hosts(cluster, client, tmp_path):
 
 @pytest.mark.slow
 def test_forked_workers_connect_themselves_and_share_one_run(hosts):
-    assert hosts.start("-m", "tests.jobs.shop.forks").wait(TIMEOUT_SECONDS) == 0
+    assert hosts.start("-m", "tests.helpers.shop.forks").wait(TIMEOUT_SECONDS) == 0
     results = [hosts.receive("results") for _ in range(4)]
     assert results == [results[0]] * 4
 

@@ -8,7 +8,7 @@ from types import ModuleType
 from msgspec.msgpack import encode
 
 from redpaxos.classes.changes import CallOutcome, Edit
-from tests.unit.classes.classes import Host
+from tests.classes.classes import Host
 
 SOURCE = """
 import copy, itertools, logging, re, threading

@@ -10,7 +10,7 @@ from msgspec.msgpack import decode
 
 from redpaxos.classes.replicated import Answer, asking_for_details, methods_of
 from redpaxos.classes.wrapping import as_machine
-from tests.unit.classes.classes import Host
+from tests.classes.classes import Host
 
 MORNING = datetime(2030, 1, 1, 9, tzinfo=timezone(timedelta(hours=3)))
 OLD = [("weight", int)]

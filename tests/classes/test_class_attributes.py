@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.classes.deploys import Deploy
+from tests.classes.deploys import Deploy
 
 TYPES = """
     Mode = Enum("Mode", "OPEN CLOSED")

@@ -14,7 +14,7 @@ from redpaxos.classes.replicated import methods_of, read
 from redpaxos.classes.runner import FieldError
 from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.errors import ConfigurationError
-from tests.unit.classes.classes import Host, stored
+from tests.classes.classes import Host, stored
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=ZoneInfo("Europe/Berlin"))
 

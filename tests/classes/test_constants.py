@@ -7,7 +7,7 @@ from tempfile import mkdtemp
 import pytest
 
 from redpaxos.errors import ConfigurationError
-from tests.unit.classes.deploys import Deploy
+from tests.classes.deploys import Deploy
 
 FRACTION_AND_PATH = "from fractions import Fraction\nfrom pathlib import Path"
 TYPES = """

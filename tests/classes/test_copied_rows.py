@@ -7,7 +7,7 @@ from types import ModuleType
 
 import pytest
 
-from tests.unit.classes.deploys import Deploy
+from tests.classes.deploys import Deploy
 
 BODY = "rows: dict[int, Row] = {}; queue: list[Row] = []"
 DATACLASS = "@dataclass(frozen=True)\nclass Row:\n    visits: int = 0\n"

@@ -8,7 +8,7 @@ from threading import Event
 
 import pytest
 
-from tests.unit.classes.classes import Host
+from tests.classes.classes import Host
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.unit.classes.deploys import MODULES, Deploy
+from tests.classes.deploys import MODULES, Deploy
 
 ROWS = "rows: dict[int, Row] = {}"
 ONE = "row: Row | None = None"

@@ -12,7 +12,7 @@ from redpaxos.classes.replicated import (
     split_warnings,
 )
 from redpaxos.paxos.errors import ConfigurationError
-from tests.unit.classes.deploys import Deploy
+from tests.classes.deploys import Deploy
 
 BODY = """
 total: int = 0

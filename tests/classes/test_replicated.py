@@ -16,7 +16,7 @@ from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.machines.port import batch_executor
 from redpaxos.paxos.machines.raised import Raised
-from tests.unit.classes.shop import Order, Shop, run
+from tests.classes.shop import Order, Shop, run
 
 
 def restored(machine, kind=Shop):

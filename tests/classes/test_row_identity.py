@@ -2,7 +2,7 @@
 
 from dataclasses import dataclass
 
-from tests.unit.classes.classes import Host
+from tests.classes.classes import Host
 
 
 @dataclass

@@ -22,7 +22,7 @@ from msgspec.msgpack import decode, encode
 from redpaxos.classes.changes import CHANGE_BYTES, decode_edits, decode_outcome
 from redpaxos.classes.replicated import NO_SUCH_METHOD, Answer, methods_of, read
 from redpaxos.paxos.machines.raised import Raised
-from tests.unit.classes.classes import Host
+from tests.classes.classes import Host
 
 
 @dataclass(order=True)

@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.classes.constants import describe_override, describe_replacement
-from tests.unit.classes.deploys import Deploy
-from tests.unit.requests.class_node import Node, Sum, add
+from tests.classes.deploys import Deploy
+from tests.paxos.requests.class_node import Node, Sum, add
 
 TYPES = "import heapq\ndef computed(value): return value"
 

@@ -5,7 +5,7 @@ import pytest
 from redpaxos.classes.changes import CHANGE_BYTES
 from redpaxos.classes.values import is_mutable
 from redpaxos.paxos.errors import ConfigurationError
-from tests.unit.classes.deploys import Deploy
+from tests.classes.deploys import Deploy
 
 ROWS = "rows: dict[int, Row] = {}"
 

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 
 from redpaxos.classes.replicated import read
-from tests.unit.classes.classes import Host
+from tests.classes.classes import Host
 
 KEPT = {}
 NAMES = {"copy": copy, "dataclasses": dataclasses, "pickle": pickle, "weakref": weakref, "msgspec": msgspec}

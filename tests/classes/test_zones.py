@@ -14,7 +14,7 @@ from redpaxos.classes.passing import Passed
 from redpaxos.classes.replicated import ReplicatedClass, asking_for_details, methods_of
 from redpaxos.classes.zones import without_zones
 from redpaxos.machine import read
-from tests.unit.classes.classes import Host
+from tests.classes.classes import Host
 
 BERLIN = datetime(2030, 7, 1, 0, 30, tzinfo=ZoneInfo("Europe/Berlin"))
 TOKYO = BERLIN.astimezone(ZoneInfo("Asia/Tokyo"))

@@ -21,10 +21,10 @@ from redpaxos.admin.report import read_reports
 from redpaxos.cli.commands.log import follow_with_retries
 from redpaxos.client import Client
 from redpaxos.errors import CHECK_NAME_AND_SECRET, NotDoneError
-from tests.cli.command_line import CLUSTER, DEADLINE_SECONDS, MEMBERS, Redpaxos, lines_of, said
-from tests.histories import LOG, Chronicle, label_of
-from tests.integration.cluster import eventually
-from tests.servers import RedisServer
+from tests.helpers.cluster import eventually
+from tests.helpers.command_line import CLUSTER, DEADLINE_SECONDS, MEMBERS, Redpaxos, lines_of, said
+from tests.helpers.histories import LOG, Chronicle, label_of
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.server
 

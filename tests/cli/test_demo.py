@@ -12,10 +12,10 @@ import pytest
 
 from redpaxos.cli.demo import in_process, redis_server
 from redpaxos.errors import NodeFailedError
-from tests.cli.command_line import DEADLINE_SECONDS, Redpaxos
-from tests.integration.cluster import eventually
-from tests.processes import has_ended
-from tests.servers import find_server
+from tests.helpers.cluster import eventually
+from tests.helpers.command_line import DEADLINE_SECONDS, Redpaxos
+from tests.helpers.processes import has_ended
+from tests.helpers.servers import find_server
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -11,11 +11,11 @@ from cryptography import x509
 from redpaxos.admin import doctor as examination
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.wire import AskReport
-from tests.cli.command_line import lines_of, said
-from tests.proxy import Proxy
-from tests.readme.pages import blocks
-from tests.servers import RedisServer, Sentinel
-from tests.transport.tls import tls_proxy, write_certificate
+from tests.helpers.command_line import lines_of, said
+from tests.helpers.proxy import Proxy
+from tests.helpers.servers import RedisServer, Sentinel
+from tests.helpers.tls import tls_proxy, write_certificate
+from tests.project.manual.pages import blocks
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 

@@ -5,9 +5,9 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from tests.cli.command_line import CLUSTER, Output
-from tests.forks import Fork
-from tests.servers import RedisServer
+from tests.helpers.command_line import CLUSTER, Output
+from tests.helpers.forks import Fork
+from tests.helpers.servers import RedisServer
 
 FOLLOWERS = ("log tail", "log slots --follow", "kv watch --from-revision 1", "elect --listen chief")
 

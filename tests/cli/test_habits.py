@@ -5,9 +5,9 @@ from contextlib import contextmanager
 
 import pytest
 
-from tests.cli.command_line import CLUSTER, Output, lines_of, said
-from tests.forks import Fork
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
+from tests.helpers.command_line import CLUSTER, Output, lines_of, said
+from tests.helpers.forks import Fork
 
 pytestmark = pytest.mark.server
 

@@ -16,7 +16,7 @@ from redpaxos.errors import RejectedError
 from redpaxos.kv import Put
 from redpaxos.rpc.arguments import checked_id, to_json
 from redpaxos.rpc.kv_messages import checked_value
-from tests.cli.command_line import lines_of, said
+from tests.helpers.command_line import lines_of, said
 
 MIB = 1024 * 1024
 HOSTILE = "job\x1b]0;title\x07\x9b\nredpaxos: forged"

@@ -7,8 +7,8 @@ from base64 import b64decode
 
 import pytest
 
-from tests.cli.command_line import CLUSTER, Redpaxos, lines_of, said
-from tests.servers import RedisServer
+from tests.helpers.command_line import CLUSTER, Redpaxos, lines_of, said
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.server
 

@@ -19,10 +19,10 @@ from redpaxos.cli.child_process import Supervised
 from redpaxos.cli.commands.lock import run_held
 from redpaxos.errors import LockLostError
 from redpaxos.locks import Lock
-from tests.cli.command_line import CLUSTER, Redpaxos, StartNode, lines_of, said
-from tests.forks import Fork
-from tests.integration.cluster import eventually
-from tests.servers import RedisServer, freeze
+from tests.helpers.cluster import eventually
+from tests.helpers.command_line import CLUSTER, Redpaxos, StartNode, lines_of, said
+from tests.helpers.forks import Fork
+from tests.helpers.servers import RedisServer, freeze
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 

@@ -15,8 +15,8 @@ from redpaxos.cli.options import Cluster
 from redpaxos.cli.watchdog import Watchdog
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.transport.open import open_transport
-from tests.cli.command_line import Redpaxos
-from tests.servers import RedisServer
+from tests.helpers.command_line import Redpaxos
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.server
 

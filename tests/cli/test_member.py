@@ -10,9 +10,9 @@ from redpaxos.admin.members.changes import require_replicas
 from redpaxos.admin.report import Report
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.members import first_members
-from tests.cli.member_changes import FIVE, REJOINS, WAITS, await_voters, listed, loaded, lose_disk, refusal, run
-from tests.integration.cluster import Cluster, eventually
-from tests.readme.pages import blocks
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.member_changes import FIVE, REJOINS, WAITS, await_voters, listed, loaded, lose_disk, refusal, run
+from tests.project.manual.pages import blocks
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.timeout(180)]
 

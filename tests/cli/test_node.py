@@ -11,10 +11,10 @@ import pytest
 
 from redpaxos import connect
 from redpaxos.errors import RejectedError
-from tests.cli.command_line import CLUSTER, DEADLINE_SECONDS, MEMBERS, Redpaxos, StartNode, lines_of, said
-from tests.integration.cluster import eventually
-from tests.integration.lottery import Lottery
-from tests.servers import RedisServer, free_port
+from tests.helpers.cluster import eventually
+from tests.helpers.command_line import CLUSTER, DEADLINE_SECONDS, MEMBERS, Redpaxos, StartNode, lines_of, said
+from tests.helpers.lottery import Lottery
+from tests.helpers.servers import RedisServer, free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

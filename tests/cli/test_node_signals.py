@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.command_line import Output, StartNode
-from tests.servers import RedisServer
+from tests.helpers.command_line import Output, StartNode
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

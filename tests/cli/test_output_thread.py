@@ -11,8 +11,8 @@ import pytest
 
 from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.cli.output_thread import BackgroundFile
-from tests.cli.command_line import DEADLINE_SECONDS, Output, Redpaxos
-from tests.servers import RedisServer
+from tests.helpers.command_line import DEADLINE_SECONDS, Output, Redpaxos
+from tests.helpers.servers import RedisServer
 
 
 @pytest.fixture

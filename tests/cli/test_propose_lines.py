@@ -20,9 +20,9 @@ from redpaxos.cli.json_lines import LineError, read_values
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.survey import Limits
 from redpaxos.testing import LocalCluster
-from tests.cli.command_line import Redpaxos, said
-from tests.integration.producers import EXPIRING, await_expiry
-from tests.servers import RedisServer
+from tests.helpers.command_line import Redpaxos, said
+from tests.helpers.producers import EXPIRING, await_expiry
+from tests.helpers.servers import RedisServer
 
 TEXT = '{"name": "Zoë"}\n"a\u2028b"\n12345678901234567890.0\n'
 

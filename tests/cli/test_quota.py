@@ -18,10 +18,10 @@ from redpaxos.once import ResultNotStoredError, once
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
-from tests.cli.backup_samples import FORMAT_1
-from tests.cli.command_line import said
-from tests.integration.cluster import eventually
-from tests.monitoring.reports import answer
+from tests.admin.backup.backup_samples import FORMAT_1
+from tests.helpers.cluster import eventually
+from tests.helpers.command_line import said
+from tests.helpers.reports import answer
 
 ADVICE = "redpaxos quota set SIZE"
 

@@ -9,7 +9,7 @@ import pytest
 from redpaxos import connect
 from redpaxos.cli import cli
 from redpaxos.cli.repeated import CheckedCommand
-from tests.cli.command_line import CLUSTER, DEADLINE_SECONDS
+from tests.helpers.command_line import CLUSTER, DEADLINE_SECONDS
 
 NODE = "node run n1 --cluster c"
 

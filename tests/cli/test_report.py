@@ -6,8 +6,8 @@ import pytest
 
 from redpaxos.admin.bug_report import cluster_status
 from redpaxos.version import __version__
-from tests.cli.command_line import MEMBERS, lines_of, said
-from tests.servers import RedisServer
+from tests.helpers.command_line import MEMBERS, lines_of, said
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.server
 

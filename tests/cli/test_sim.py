@@ -5,9 +5,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.command_line import Redpaxos
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
+from tests.helpers.command_line import Redpaxos
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 
 @pytest.fixture

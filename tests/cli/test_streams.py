@@ -16,8 +16,8 @@ from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.values import Append, Part
 from redpaxos.testing import LocalCluster
 from redpaxos.tracing.ladder import describe_value
-from tests.cli.command_line import lines_of, said
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
+from tests.helpers.command_line import lines_of, said
 
 
 @pytest.fixture

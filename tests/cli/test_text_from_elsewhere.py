@@ -14,8 +14,8 @@ from redpaxos.cli.options import FilePath, _read_secret
 from redpaxos.config.options import read_config
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Codec, Envelope
-from tests.cli.command_line import Redpaxos, said
-from tests.logs import own_messages
+from tests.helpers.command_line import Redpaxos, said
+from tests.helpers.logs import own_messages
 
 ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-32"]
 LINE_ENDS = ["", "\n", "\r\n"]

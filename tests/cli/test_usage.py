@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.cli.command_line import Redpaxos, said
+from tests.helpers.command_line import Redpaxos, said
 
 HUGE = "9" * 23
 # Python passes a byte of an argument that is not UTF-8 like this.

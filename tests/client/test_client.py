@@ -23,9 +23,9 @@ from redpaxos.paxos.values import Entry
 from redpaxos.textbook import Acceptor, Learner, Proposer, memory_network
 from redpaxos.transport.base import PayloadTooLargeError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import Cluster
-from tests.integration.group import Group
-from tests.integration.scripted import script
+from tests.helpers.cluster import Cluster
+from tests.helpers.group import Group
+from tests.helpers.scripted import script
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 

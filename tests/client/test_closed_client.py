@@ -11,8 +11,8 @@ from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Put
 from redpaxos.paxos.messages.wire import Query, Submit, TransferLeadership, WireMessage
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.client_calls import ASK
-from tests.integration.scripted import script
+from tests.client.client_calls import ASK
+from tests.helpers.scripted import script
 
 CLOSED = "^the client is closed$"
 LONG_SECONDS = 30.0

@@ -14,7 +14,7 @@ from redpaxos.client import Client
 from redpaxos.rpc.connection import Connection
 from redpaxos.transport.base import TransportError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.servers import RedisServer, free_port
+from tests.helpers.servers import RedisServer, free_port
 
 
 def test_an_invalid_url_raises_an_error_of_redpaxos() -> None:

@@ -22,8 +22,8 @@ from redpaxos.paxos.messages.wire import AskReport, LogPage, Outcome, OutcomeKin
 from redpaxos.paxos.values import Entry
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.scripted import script
-from tests.stopwatch import within
+from tests.helpers.scripted import script
+from tests.helpers.stopwatch import within
 
 BALLOT = Ballot(1, "n1")
 TIMEOUT = 60.0

@@ -21,7 +21,7 @@ from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 NO_QUORUM = "no quorum could confirm the end of the log"
 VALUES = ["early", "late", "latest"]

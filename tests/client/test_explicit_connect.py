@@ -10,7 +10,7 @@ import redpaxos
 import redpaxos.asyncio
 from redpaxos.client.environment import Target
 from redpaxos.client.explicit import _ARGUMENTS, _warn_once
-from tests.logs import own_messages
+from tests.helpers.logs import own_messages
 
 ID = "0123456789abcdef"
 URL = "redis://127.0.0.1:7001"

@@ -11,7 +11,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.forked_calls import in_a_fork
+from tests.helpers.forked_calls import in_a_fork
 
 NEVER_CLOSED = r"client-\w+ was never closed: close a client when done, or use it in a `with`"
 

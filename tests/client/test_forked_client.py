@@ -7,8 +7,8 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos.client import Client
-from tests.integration.client_calls import ASK
-from tests.integration.forked_calls import REFUSED, in_a_fork
+from tests.client.client_calls import ASK
+from tests.helpers.forked_calls import REFUSED, in_a_fork
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")

@@ -17,7 +17,7 @@ import pytest
 
 from redpaxos.errors import NotDoneError, RedpaxosError
 from redpaxos.rpc.futures import Bell, InterruptibleFuture
-from tests.integration.group import Group
+from tests.helpers.group import Group
 
 _CLIENT_FILES = ("redpaxos/kv.py", "redpaxos/rpc/handles.py", "redpaxos/rpc/thread.py", "redpaxos/rpc/futures.py")
 

@@ -12,7 +12,7 @@ import pytest
 
 import redpaxos
 from redpaxos.transport.redis.heartbeat import BEAT_SECONDS, PAUSE_SECONDS
-from tests.proxy import Proxy
+from tests.helpers.proxy import Proxy
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -16,9 +16,9 @@ import redpaxos.asyncio
 from redpaxos import Client, ConflictError, Decision, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.settings import Settings
 from redpaxos.testing import LocalCluster
-from tests.integration.cluster import Cluster, eventually
-from tests.integration.producers import send_all, values_in
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.producers import send_all, values_in
+from tests.helpers.servers import RedisServer
 
 
 @pytest.fixture

@@ -17,9 +17,9 @@ from redpaxos.paxos.machines.kv.messages import Found, Range, SetQuota
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.survey import Limits, survey
 from redpaxos.testing import LocalCluster
-from tests.cli.retention import backup_of, running
-from tests.integration.cluster import eventually
-from tests.integration.producers import DAY_SECONDS, EXPIRING, KEY, await_expiry, position, send_all, values_in
+from tests.helpers.cluster import eventually
+from tests.helpers.producers import DAY_SECONDS, EXPIRING, KEY, await_expiry, position, send_all, values_in
+from tests.helpers.retention import backup_of, running
 
 pytestmark = pytest.mark.slow
 

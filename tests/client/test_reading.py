@@ -20,8 +20,8 @@ from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Op
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.rpc.reads import Consistency
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.histories import Chronicle
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
+from tests.helpers.histories import Chronicle
 
 MEMBERS = ("n1", "n2", "n3")
 SLOW = Settings(commit_linger_seconds=10.0, heartbeat_seconds=0.15)

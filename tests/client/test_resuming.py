@@ -11,7 +11,7 @@ import redpaxos.asyncio
 from redpaxos import AddressError, OtherClusterError
 from redpaxos.cli import cli
 from redpaxos.testing import LocalCluster
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 OTHER_ID = "0123456789abcdef"
 BEYOND = "does not exist yet"

@@ -11,9 +11,9 @@ from redpaxos.errors import HistoryLostError, NotDoneError, OutcomeUnknownError,
 from redpaxos.kv import Condition, Delete, Found, Get, Put, Subject, Written
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
-from tests.histories import Chronicle
-from tests.integration.cluster import eventually
-from tests.integration.group import MEMBERS, Group
+from tests.helpers.cluster import eventually
+from tests.helpers.group import MEMBERS, Group
+from tests.helpers.histories import Chronicle
 
 
 @pytest.fixture

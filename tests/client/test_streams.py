@@ -29,8 +29,8 @@ from redpaxos.rpc.commands import to_decision
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import eventually
-from tests.integration.scripted import script
+from tests.helpers.cluster import eventually
+from tests.helpers.scripted import script
 
 
 @pytest.fixture

@@ -10,7 +10,7 @@ import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.cli.commands.log import follow_with_retries
 from redpaxos.kv import Put
-from tests.integration.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

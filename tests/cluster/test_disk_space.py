@@ -12,7 +12,7 @@ from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster
-from tests.integration.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 

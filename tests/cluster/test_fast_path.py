@@ -23,8 +23,8 @@ from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.wire import Accept
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import DEADLINE_SECONDS, MEMBERS, eventually
-from tests.servers import RedisServer
+from tests.helpers.cluster import DEADLINE_SECONDS, MEMBERS, eventually
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.server
 

@@ -11,8 +11,8 @@ from redpaxos import RejectedError
 from redpaxos.admin.report import read_reports
 from redpaxos.kv import Put, Transaction
 from redpaxos.once import once, prune
-from tests.integration.cluster import Cluster
-from tests.releases import Release
+from tests.helpers.cluster import Cluster
+from tests.helpers.releases import Release
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

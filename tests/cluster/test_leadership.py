@@ -6,8 +6,8 @@ Every acknowledged write is executed once.
 import pytest
 
 from redpaxos.errors import NotDoneError
-from tests.integration.cluster import Cluster
-from tests.integration.load import Load, working
+from tests.helpers.cluster import Cluster
+from tests.helpers.load import Load, working
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -8,9 +8,9 @@ from redpaxos.admin.doctor import examine
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis.urls import find_addresses
-from tests.integration.cluster import Cluster, eventually
-from tests.proxy import Proxy
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.proxy import Proxy
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -5,8 +5,8 @@ import signal
 import pytest
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
-from tests.integration.cluster import Cluster, eventually
-from tests.integration.load import Load, working
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.load import Load, working
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -7,9 +7,9 @@ import pytest
 
 from redpaxos.client import Client
 from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION
-from tests.histories import Chronicle
-from tests.integration.cluster import Cluster, eventually
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.histories import Chronicle
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

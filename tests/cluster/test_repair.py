@@ -10,10 +10,10 @@ from redpaxos.paxos.effects import EVERYONE
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.monitoring.nodes import metric
-from tests.monitoring.readiness import run
-from tests.servers import RedisServer
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.monitored_nodes import metric
+from tests.helpers.readiness import run
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 

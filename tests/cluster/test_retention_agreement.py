@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.integration.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

@@ -19,8 +19,8 @@ from redpaxos.errors import IdUsedError
 from redpaxos.node import Node, NodeConfig
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import Cluster, eventually
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.servers import RedisServer
 
 ACCEPTORS = ("a1", "a2", "a3")
 

@@ -6,8 +6,8 @@ import pytest
 from click.testing import CliRunner
 
 from redpaxos.cli import cli
-from tests.integration.cluster import Cluster, eventually
-from tests.proxy import Proxy
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.proxy import Proxy
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 

@@ -10,8 +10,8 @@ from benchmarks.server_faults import FAULTS, run_server_faults
 from redpaxos.cli import cli
 from redpaxos.cli.demo.redis_server import EmbeddedServer
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import eventually
-from tests.transport.inbox import Inbox
+from tests.helpers.cluster import eventually
+from tests.helpers.inbox import Inbox
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -7,7 +7,7 @@ import pytest
 import redpaxos
 from redpaxos.client import Client
 from redpaxos.kv import Change
-from tests.integration.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

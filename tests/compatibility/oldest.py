@@ -1,7 +1,8 @@
 """Check the lowest versions that pyproject.toml declares for the package and for the extras of its users.
 
-`make oldest` installs what `python -m tests.oldest pins` prints. `python -m tests.oldest imports` then checks that
-those versions are installed, and imports each of them and every module of redpaxos.
+`make oldest` installs what `python -m tests.compatibility.oldest pins` prints.
+`python -m tests.compatibility.oldest imports` then checks that those versions are installed, and imports each of them
+and every module of redpaxos.
 """
 
 import importlib
@@ -12,7 +13,7 @@ import tomllib
 from importlib import metadata
 from pathlib import Path
 
-PYPROJECT = Path(__file__).resolve().parents[1] / "pyproject.toml"
+PYPROJECT = Path(__file__).resolve().parents[2] / "pyproject.toml"
 
 
 def pin(requirement: str) -> str:
@@ -57,4 +58,4 @@ if __name__ == "__main__":
         case ["imports"]:
             import_all()
         case _:
-            sys.exit("usage: python -m tests.oldest pins|imports")
+            sys.exit("usage: python -m tests.compatibility.oldest pins|imports")

@@ -11,10 +11,10 @@ import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.client import Client
 from redpaxos.paxos.storage.formats import RELEASE, store_format
-from tests.cli.member_changes import run
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.integration.load import Load, working
-from tests.releases import EARLIER, OldClient, OldClientError, Release
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.load import Load, working
+from tests.helpers.member_changes import run
+from tests.helpers.releases import EARLIER, OldClient, OldClientError, Release
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

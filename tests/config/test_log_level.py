@@ -13,8 +13,8 @@ from click.testing import CliRunner
 
 from redpaxos.cli import cli
 from redpaxos.cli.options import config_option, with_client_log
-from tests.cli.all_options import options_of
-from tests.cli.command_line import DEADLINE_SECONDS, said
+from tests.config.all_options import options_of
+from tests.helpers.command_line import DEADLINE_SECONDS, said
 
 
 @click.command()

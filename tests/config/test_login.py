@@ -13,8 +13,8 @@ from redpaxos.config.options import servers_in
 from redpaxos.transport.base import ServerStats, TransportStats
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.redis import threaded
-from tests.cli.command_line import said
-from tests.servers import RedisServer
+from tests.helpers.command_line import said
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.server
 

@@ -17,8 +17,8 @@ from redpaxos.node.options import _gather
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import Settings
 from redpaxos.testing.cluster import changed_settings
-from tests.cli.command_line import lines_of
-from tests.unit.former_names import OPTIONS, each_setting
+from tests.helpers.command_line import lines_of
+from tests.helpers.former_names import OPTIONS, each_setting
 
 each_option = pytest.mark.parametrize(("alias", "name"), OPTIONS.items())
 

@@ -15,8 +15,8 @@ from redpaxos.gateway.users import read_users
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import SETTING_NAMES
 from redpaxos.support.text import parse_duration
-from tests.cli.all_options import options_of
-from tests.cli.command_line import lines_of, said
+from tests.config.all_options import options_of
+from tests.helpers.command_line import lines_of, said
 
 DURATIONS = {
     "2.5": 2.5,

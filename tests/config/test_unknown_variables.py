@@ -11,7 +11,7 @@ from redpaxos.cli.variables import command_variables
 from redpaxos.client.shared import client_of
 from redpaxos.config import variables
 from redpaxos.config.options import ConfigFile
-from tests.logs import messages_from
+from tests.helpers.logs import messages_from
 
 WARNING = "unknown environment variable REDPAXOS_SECRET is ignored; did you mean REDPAXOS_SECRET_FILE?"
 

@@ -22,7 +22,7 @@ from redpaxos.gateway.resp import ReplySplitter, word_list
 from redpaxos.gateway.serving.loops import run_on_new_loop
 from redpaxos.gateway.serving.options import GatewayOptions
 from redpaxos.gateway.serving.server import Gateway
-from tests.servers import find_server
+from tests.helpers.servers import find_server
 
 DEADLINE_SECONDS = 30.0
 

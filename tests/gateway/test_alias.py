@@ -17,7 +17,7 @@ from redpaxos.cli import cli
 from redpaxos.gateway.passwords import verify_password
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import DEADLINE_SECONDS
-from tests.servers import find_server, free_port
+from tests.helpers.servers import find_server, free_port
 
 both_names = pytest.mark.parametrize("name", ["gateway", "port"])
 METRICS = """ready files_valid connections subscriptions commands_total command_seconds_bucket wrong_guesses_total

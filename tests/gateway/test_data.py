@@ -11,7 +11,7 @@ from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits
 from redpaxos.kv import Expiring, Put
 from redpaxos.paxos.machines.kv.messages import SetQuota
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 

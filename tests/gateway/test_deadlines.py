@@ -14,7 +14,7 @@ from redpaxos.gateway.data import commits, locks
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.serving import backlog, deadlines, dispatcher
 from tests.gateway.pipelines import OK, ONE, ask, codes, send
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 pytestmark = pytest.mark.server
 

@@ -17,9 +17,9 @@ import yaml
 import redpaxos
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import DEADLINE_SECONDS
-from tests.integration.cluster import eventually
-from tests.pods import client_secret, environment_of, mount_secret
-from tests.servers import free_port
+from tests.helpers.cluster import eventually
+from tests.helpers.pods import client_secret, environment_of, mount_secret
+from tests.helpers.servers import free_port
 
 ROOT = Path(__file__).parents[2]
 SERVICE = yaml.safe_load((ROOT / "docker/compose.yaml").read_text())["services"]["port"]

@@ -13,7 +13,7 @@ from redpaxos.gateway.embedded_redis.framing import Exchange, single_reply
 from redpaxos.gateway.embedded_redis.process import EmbeddedRedisProcess
 from redpaxos.gateway.refusals import RefusalError
 from tests.gateway.gateways import DEADLINE_SECONDS, encoded
-from tests.servers import find_server
+from tests.helpers.servers import find_server
 
 # In an error these look like further replies, like the start of one, or like nothing in the protocol.
 TEXTS = [b"a\r\n:1", b"a\r\n:1\r\n+OK", b"a\r\n$9999\r\nb", b"a\r\n*99\r\n+b", b"a\r\n\r\nb", b"a\n:1", b"a\r:1"]

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 pytestmark = pytest.mark.server
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.needs import NODE_PATH
+from tests.helpers.needs import NODE_PATH
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.needs("redis-semaphore")]
 

@@ -5,7 +5,7 @@ import pytest
 from redpaxos.errors import OutcomeUnknownError
 from redpaxos.gateway.data import locks
 from redpaxos.kv import Append, CompareAndSet, Delete, Range
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 pytestmark = pytest.mark.server
 

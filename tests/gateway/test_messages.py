@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.gateway import limits
 from tests.gateway.gateways import encoded
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 pytestmark = pytest.mark.server
 

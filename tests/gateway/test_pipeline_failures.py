@@ -11,7 +11,7 @@ from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.serving import backlog, pipelines
 from tests.gateway.gateways import write_users
 from tests.gateway.pipelines import NIL, OK, ONE, ZERO, ask, codes, send
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 

@@ -18,7 +18,7 @@ from redpaxos.gateway.data.key_locks import KeyLock
 from redpaxos.gateway.data.ordering import OrderedStore
 from redpaxos.gateway.data.store import LoopStore
 from tests.gateway.pipelines import NIL, OK, ONE, ZERO, ask, codes, send
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 pytestmark = pytest.mark.server
 

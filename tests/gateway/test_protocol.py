@@ -19,7 +19,7 @@ from redpaxos.gateway.refusals import RefusalError
 from redpaxos.gateway.resp import ProtocolError, ReplySplitter, RequestParser
 from redpaxos.kv import Item, TimeLeft
 from tests.gateway.gateways import encoded
-from tests.stopwatch import within
+from tests.helpers.stopwatch import within
 
 
 def parsed(pieces, *, skips=True):

@@ -11,8 +11,8 @@ from redpaxos.gateway.serving import files
 from redpaxos.gateway.users import read_users
 from redpaxos.paxos.errors import ConfigurationError
 from tests.gateway.gateways import ThreadGateway, encoded, write_users
-from tests.integration.cluster import eventually
-from tests.transport.tls import write_certificate
+from tests.helpers.cluster import eventually
+from tests.helpers.tls import write_certificate
 
 pytestmark = pytest.mark.server
 

@@ -16,9 +16,9 @@ from redpaxos.gateway.passwords import verify_password
 from redpaxos.paxos.machines.kv.messages import SetQuota
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import DEADLINE_SECONDS, ProcessGateway, ThreadGateway, children_of
-from tests.integration.cluster import Cluster, eventually
-from tests.processes import has_ended
-from tests.servers import find_server
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.processes import has_ended
+from tests.helpers.servers import find_server
 
 pytestmark = pytest.mark.server
 

@@ -16,8 +16,8 @@ from redpaxos.gateway.commands import ARITIES, KEY_FINDERS
 from redpaxos.gateway.counts import GatewayCounts
 from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.gateway.embedded_redis.computation import Computation, Instruction
-from tests.integration.cluster import eventually
-from tests.servers import find_server
+from tests.helpers.cluster import eventually
+from tests.helpers.servers import find_server
 
 pytestmark = pytest.mark.server
 

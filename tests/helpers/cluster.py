@@ -18,9 +18,9 @@ from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
 from redpaxos.errors import RedpaxosError
-from tests.forks import Fork
-from tests.releases import Release
-from tests.servers import RedisServer, freeze
+from tests.helpers.forks import Fork
+from tests.helpers.releases import Release
+from tests.helpers.servers import RedisServer, freeze
 
 DEADLINE_SECONDS = 20.0
 MEMBERS = ("n1", "n2", "n3")

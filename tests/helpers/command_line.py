@@ -13,7 +13,7 @@ from typing import IO, Any
 from click.testing import Result
 
 from redpaxos.cli.demo.redis_server import start_child
-from tests.forks import Fork
+from tests.helpers.forks import Fork
 
 CLUSTER = "cli"
 MEMBERS = ("n1", "n2", "n3")

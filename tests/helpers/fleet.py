@@ -2,7 +2,7 @@
 
     @rounds(short=4, long=100)
     def test_no_run_is_doubled(fleet, seed, fault_count):
-        fleet.start("-m", "tests.jobs.shop.web", count=3)
+        fleet.start("-m", "tests.helpers.shop.web", count=3)
         for fault in fleet.faults(fault_count):
             with fleet.inject(fault, fleet.chance.choice(fleet.hosts)):
                 fleet.await_more("ran", 5)
@@ -24,9 +24,9 @@ from signal import SIGCONT, SIGKILL, SIGSTOP, SIGTERM
 import pytest
 
 from redpaxos.cli.demo.redis_server import start_child
-from tests.integration.cluster import eventually
-from tests.jobs.shop.ledger import Ledger
-from tests.processes import family_of
+from tests.helpers.cluster import eventually
+from tests.helpers.processes import family_of
+from tests.helpers.shop.ledger import Ledger
 
 TIMEOUT_SECONDS = 120
 FAULTS = ("deploy", "end", "kill", "freeze")

@@ -5,8 +5,8 @@ from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.histories import Chronicle
-from tests.stores import admitted
+from tests.helpers.histories import Chronicle
+from tests.helpers.stores import admitted
 
 MEMBERS = ("n1", "n2", "n3")
 

@@ -2,7 +2,7 @@
 
 A `Chronicle` creates clients that record every operation and its outcome, whichever test uses them. Operations that
 promise no order are omitted: stale reads, watches, and custom state machines. So are streams and filtered reads, which
-the log's model lacks; the simulator and tests/nemesis check those.
+the log's model lacks; the simulator and tests/verification/nemesis check those.
 """
 
 import json

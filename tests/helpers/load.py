@@ -7,7 +7,7 @@ from contextlib import contextmanager
 from itertools import count
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
-from tests.integration.cluster import DEADLINE_SECONDS
+from tests.helpers.cluster import DEADLINE_SECONDS
 
 
 @contextmanager

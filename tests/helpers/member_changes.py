@@ -6,8 +6,8 @@ from contextlib import contextmanager
 from click.testing import CliRunner
 
 from redpaxos.cli import cli
-from tests.integration.cluster import eventually
-from tests.integration.load import Load, working
+from tests.helpers.cluster import eventually
+from tests.helpers.load import Load, working
 
 WAITS, REJOINS = ("--waits",), ("--rejoins",)
 FIVE = ("n1", "n2", "n3", "n4", "n5")

@@ -13,9 +13,9 @@ from collections.abc import Callable
 from functools import cache, partial
 from pathlib import Path
 
-from tests.servers import find_server
+from tests.helpers.servers import find_server
 
-_FROM_NPM = Path(__file__).resolve().parents[1] / "build/node/node_modules"
+_FROM_NPM = Path(__file__).resolve().parents[2] / "build/node/node_modules"
 NODE_PATH = os.environ.get("NODE_PATH", "/usr/share/nodejs") + os.pathsep + str(_FROM_NPM)
 """Where Node.js finds packages: by default where Debian puts them, and where .ci/run puts those from npm."""
 

@@ -5,7 +5,7 @@ from typing import Any
 
 from redpaxos import Client, ConflictError, Decision, IdUsedError
 from redpaxos.paxos.settings import Settings
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 KEY = "ids/producer/#/p"
 DAY_SECONDS = 24 * 60 * 60

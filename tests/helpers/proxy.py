@@ -6,7 +6,7 @@ import time
 from contextlib import suppress
 from queue import SimpleQueue
 
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 
 class Proxy:

@@ -3,8 +3,8 @@
 from click.testing import CliRunner
 
 from redpaxos.cli import cli
-from tests.integration.cluster import eventually
-from tests.monitoring.nodes import ask
+from tests.helpers.cluster import eventually
+from tests.helpers.monitored_nodes import ask
 
 HTTP = ("--http", "127.0.0.1:0")
 

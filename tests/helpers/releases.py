@@ -7,7 +7,7 @@ The fixture `releases` has them by number.
         old("lock = client.lock('door'); lock.acquire()")
         assert old("lock.token") > 0
 
-Each wheel lies in tests/release_N/, beside stores that it wrote.
+Each wheel lies in tests/compatibility/release_N/, beside stores that it wrote.
 """
 
 import ast
@@ -21,7 +21,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 if TYPE_CHECKING:
-    from tests.integration.cluster import Cluster
+    from tests.helpers.cluster import Cluster
 
 EARLIER = (1, 2, 3, 4, 5, 6, 7, 8)
 
@@ -52,7 +52,7 @@ def wheel_of(number: int) -> Path:
 
     Its name may not tell the release, because that of release 4 calls itself 0.3.0.
     """
-    (wheel,) = (Path(__file__).parent / f"release_{number}").glob("*.whl")
+    (wheel,) = (Path(__file__).parents[1] / "compatibility" / f"release_{number}").glob("*.whl")
     return wheel
 
 

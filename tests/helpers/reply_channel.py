@@ -9,7 +9,7 @@ from uuid import uuid4
 
 import redis
 
-from tests.integration.cluster import DEADLINE_SECONDS, Cluster
+from tests.helpers.cluster import DEADLINE_SECONDS, Cluster
 
 
 @contextmanager

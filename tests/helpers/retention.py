@@ -7,8 +7,8 @@ from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.source import ask, take_backup
 from redpaxos.paxos.messages.backups import ReadBackup, Section
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.integration.cluster import Cluster, eventually
-from tests.integration.reply_channel import answer_to
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.reply_channel import answer_to
 
 # With these settings a node soon removes the slots of trimmed entries.
 PURGING = {"kept_log_bytes": 1000, "snapshot_bytes": 1000, "page_bytes": 512}

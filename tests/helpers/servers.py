@@ -25,7 +25,7 @@ from redis.backoff import NoBackoff
 from redis.retry import Retry
 
 from redpaxos.cli.child_process import die_with
-from tests.processes import states_of
+from tests.helpers.processes import states_of
 
 READY_SECONDS = 10.0
 # Valkey 9 does not count a message of 16 KiB or more against a subscriber's buffer limit.

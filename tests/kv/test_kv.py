@@ -11,10 +11,10 @@ from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Put, Written
 from redpaxos.paxos.machines.kv.messages import KeyValueResult
-from tests.histories import Chronicle
-from tests.integration.cluster import DEADLINE_SECONDS, Cluster
-from tests.integration.group import Group
-from tests.integration.load import working
+from tests.helpers.cluster import DEADLINE_SECONDS, Cluster
+from tests.helpers.group import Group
+from tests.helpers.histories import Chronicle
+from tests.helpers.load import working
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
@@ -102,7 +102,7 @@ def play(client: Client, name: str, nodes: tuple[str, ...]):
 
 @pytest.mark.slow
 def test_a_history_of_many_clients_under_kills_is_linearizable(cluster: Cluster, chronicle: Chronicle) -> None:
-    """There are two elections. `python -m tests.nemesis crowd` does the same for hours."""
+    """There are two elections. `python -m tests.verification.nemesis crowd` does the same for hours."""
     clients = [cluster.client() for _ in range(4)]
     cluster.start_and_settle(clients[0])
     players = [

@@ -17,7 +17,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 @pytest.fixture

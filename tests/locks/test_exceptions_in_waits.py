@@ -16,7 +16,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.cluster import DEADLINE_SECONDS, eventually
 
 ITERATIONS = {
     "watch": lambda client: client.kv.watch("stock/", from_revision=1),

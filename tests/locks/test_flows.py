@@ -17,7 +17,7 @@ from redpaxos.client import Client
 from redpaxos.locks.callers import current_flows
 from redpaxos.redis.lock import Lock as RedisLock
 from redpaxos.transport.memory import MemoryTransport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 class Request:

@@ -11,8 +11,8 @@ import redpaxos.asyncio
 from redpaxos import RejectedError
 from redpaxos.client import Client, thread_of
 from redpaxos.transport.memory import MemoryTransport
-from tests.integration.cluster import eventually
-from tests.logs import own_records, records_of
+from tests.helpers.cluster import eventually
+from tests.helpers.logs import own_records, records_of
 
 TTL = 0.9
 

@@ -14,7 +14,7 @@ from redpaxos.client import Client
 from redpaxos.locks.holding import Holding
 from redpaxos.locks.requests import ClaimRequests
 from redpaxos.transport.memory import MemoryTransport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 TTL = 0.9
 

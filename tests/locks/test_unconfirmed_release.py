@@ -11,9 +11,9 @@ from redpaxos import LockLostError, NotDoneError
 from redpaxos.client import Client, thread_of
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.kept import Removal
-from tests.integration.cluster import eventually
-from tests.integration.forked_calls import REFUSED, in_a_fork
-from tests.locks.cable import Cable
+from tests.helpers.cable import Cable
+from tests.helpers.cluster import eventually
+from tests.helpers.forked_calls import REFUSED, in_a_fork
 
 
 def test_the_holder_continues_without_a_response_and_the_lock_is_freed_later(cluster, cable, connect):
@@ -95,7 +95,7 @@ def test_a_program_that_ends_without_closing_its_client_has_released_the_lock():
         from redpaxos.client import Client
         from redpaxos.node import Node, NodeConfig
         from redpaxos.transport.memory import MemoryHub
-        from tests.locks.cable import Cable
+        from tests.helpers.cable import Cable
         hub = MemoryHub()
         Node(NodeConfig("n1", "test", ("n1",)), Cable(hub), lambda _: MemoryStorage(cluster="test", node="n1")).start()
         client, other = Client(cable := Cable(hub), "test"), Client(Cable(hub), "test")

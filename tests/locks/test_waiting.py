@@ -6,8 +6,8 @@ import time
 import pytest
 
 from redpaxos import LockLostError, LockTimeoutError, NotDoneError, OutcomeUnknownError, RejectedError
-from tests.integration.cluster import eventually
-from tests.logs import records_of
+from tests.helpers.cluster import eventually
+from tests.helpers.logs import records_of
 
 
 @pytest.mark.parametrize(

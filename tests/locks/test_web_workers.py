@@ -13,9 +13,9 @@ import redpaxos
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import eventually
-from tests.readme.pages import blocks
-from tests.servers import free_port
+from tests.helpers.cluster import eventually
+from tests.helpers.servers import free_port
+from tests.project.manual.pages import blocks
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -16,11 +16,11 @@ import pytest
 
 from redpaxos.admin.health import Health
 from redpaxos.classes.replicated import NO_SUCH_METHOD
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.integration.load import working
-from tests.jobs.fleet import TIMEOUT_SECONDS, Fleet
-from tests.jobs.office.v3 import Office
-from tests.servers import RedisServer
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.fleet import TIMEOUT_SECONDS, Fleet
+from tests.helpers.load import working
+from tests.helpers.servers import RedisServer
+from tests.machine.office.v3 import Office
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
@@ -46,7 +46,7 @@ class Site:
         """Start a host for each node, and return them when they are ready. A node stands by while its old host runs."""
         hosts = {}
         for node in MEMBERS:
-            arguments = ("-m", "tests.jobs.office.web", node, str(version), str(self._directory / node))
+            arguments = ("-m", "tests.machine.office.web", node, str(version), str(self._directory / node))
             (hosts[node],) = self.fleet.start(*arguments, awaits_ready=False)
         for host in hosts.values():
             self.fleet.await_entries("ready", host=host.number)

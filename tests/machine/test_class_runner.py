@@ -14,8 +14,8 @@ from redpaxos.admin.health import Health
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.machine import read
 from redpaxos.testing import LocalCluster
-from tests.integration.cluster import DEADLINE_SECONDS, eventually
-from tests.integration.lottery import ENTERED, LET_GO, Lottery, warnings
+from tests.helpers.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.lottery import ENTERED, LET_GO, Lottery, warnings
 
 
 class Unfit:

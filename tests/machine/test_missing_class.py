@@ -9,8 +9,8 @@ from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.errors import AddressError, RejectedError
 from redpaxos.paxos.machines.kv.store import KeyValue
-from tests.integration.cluster import DEADLINE_SECONDS, eventually
-from tests.integration.lottery import Lottery, warnings
+from tests.helpers.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.lottery import Lottery, warnings
 
 pytestmark = pytest.mark.server
 

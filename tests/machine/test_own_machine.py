@@ -20,8 +20,8 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import DEADLINE_SECONDS, eventually
-from tests.integration.machines import Averages, Sum, make_storage
+from tests.helpers.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.machines import Averages, Sum, make_storage
 
 MEMBERS = ("n1", "n2", "n3")
 

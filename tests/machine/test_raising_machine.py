@@ -15,9 +15,9 @@ from redpaxos.node import Node, NodeConfig
 from redpaxos.paxos.releases import RAISED_RELEASE
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually
-from tests.integration.machines import Sum, make_storage
-from tests.releases import EARLIER, OldClientError
+from tests.helpers.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually
+from tests.helpers.machines import Sum, make_storage
+from tests.helpers.releases import EARLIER, OldClientError
 
 MANUAL = Path(__file__).parents[2] / "CHANGELOG.md"
 VOTES = """

@@ -23,8 +23,8 @@ from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.rpc.thread import ClientThread
 from redpaxos.simulation import Simulate
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import DEADLINE_SECONDS, eventually
-from tests.integration.machines import Averages, Sum
+from tests.helpers.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.machines import Averages, Sum
 
 
 class FullError(Exception):

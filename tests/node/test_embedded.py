@@ -28,9 +28,9 @@ from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import eventually
-from tests.integration.machines import Sum
-from tests.servers import free_port
+from tests.helpers.cluster import eventually
+from tests.helpers.machines import Sum
+from tests.helpers.servers import free_port
 
 MEMBERS = ("n1", "n2", "n3")
 
@@ -220,7 +220,7 @@ def test_an_argument_overrides_a_variable_and_a_variable_overrides_the_file(tmp_
         'storage = "sqlite"',
         'secret-file = "key"',
     )
-    machines = 'machines = ["sum=tests.integration.machines:Sum"]'
+    machines = 'machines = ["sum=tests.helpers.machines:Sum"]'
     (tmp_path / "file.toml").write_text(
         "\n".join((*lines, machines, "[settings]", "duplicate_window_days = 5", "retry_seconds = 1"))
     )

@@ -13,7 +13,7 @@ from redpaxos.admin.health import Health
 from redpaxos.node import metrics, vitals
 from redpaxos.node.memory_limit import nearest_limit
 from redpaxos.node.monitor import Monitor
-from tests.monitoring.reports import answer
+from tests.helpers.reports import answer
 
 MB = 10**6
 UNLIMITED_1 = 9223372036854771712

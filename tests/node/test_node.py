@@ -26,10 +26,10 @@ from redpaxos.textbook import memory_network
 from redpaxos.transport.base import Deliver, Transport, TransportClosedError, TransportError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
-from tests.logs import records_of
-from tests.servers import RedisServer
-from tests.stores import admitted
-from tests.transport.inbox import Inbox, wait_until
+from tests.helpers.inbox import Inbox, wait_until
+from tests.helpers.logs import records_of
+from tests.helpers.servers import RedisServer
+from tests.helpers.stores import admitted
 
 CHANNELS = Channels("demo")
 MEMBERS = ("n1", "n2", "n3")

@@ -35,7 +35,7 @@ from redpaxos.paxos.errors import (
 from redpaxos.paxos.membership.peers import CloneRunsError
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.cluster import DEADLINE_SECONDS, eventually
 
 pytestmark = pytest.mark.slow
 

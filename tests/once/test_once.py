@@ -19,7 +19,7 @@ import redpaxos.asyncio
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import KeyValueStore
 from redpaxos.once import ResultNotStoredError, WorkerDiedError, current_token, once
-from tests.integration.cluster import DEADLINE_SECONDS, Cluster, eventually
+from tests.helpers.cluster import DEADLINE_SECONDS, Cluster, eventually
 
 
 class Death(BaseException):

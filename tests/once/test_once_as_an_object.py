@@ -16,7 +16,7 @@ from redpaxos.apscheduler import JobStore
 from redpaxos.client import Client
 from redpaxos.once import once
 from redpaxos.transport.memory import MemoryTransport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 def connect(hub):

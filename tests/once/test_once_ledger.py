@@ -3,11 +3,22 @@
 import pytest
 from celery import Celery
 
-from tests.jobs.fleet import rounds
+from tests.helpers.fleet import rounds
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
-WORKER = ("-m", "celery", "-q", "-A", "tests.jobs.shop.payments", "worker", "--pool", "threads", "--concurrency", "16")
+WORKER = (
+    "-m",
+    "celery",
+    "-q",
+    "-A",
+    "tests.helpers.shop.payments",
+    "worker",
+    "--pool",
+    "threads",
+    "--concurrency",
+    "16",
+)
 QUIET = ("--without-mingle", "--without-gossip", "--without-heartbeat")
 TASKS = ("function/repeat", "function/raise", "task/repeat", "task/raise")
 

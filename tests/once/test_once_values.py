@@ -20,8 +20,8 @@ from pydantic import AnyUrl, BaseModel, Field, SecretStr
 
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.once import ResultNotStoredError, WorkerDiedError, once
-from tests.integration.cluster import Cluster, eventually
-from tests.releases import OldClientError
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.releases import OldClientError
 
 
 class Order:

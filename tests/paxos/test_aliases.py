@@ -11,7 +11,7 @@ from msgspec.structs import asdict, astuple, fields, replace
 from redpaxos.paxos.aliases import ALIASES, resolve_aliases, with_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import SETTING_NAMES, Settings
-from tests.unit.former_names import OPTIONS, SETTINGS, each_setting
+from tests.helpers.former_names import OPTIONS, SETTINGS, each_setting
 
 
 def test_no_alias_is_ever_removed():

@@ -61,8 +61,8 @@ from redpaxos.paxos.scrub.chosen_mark import ChosenMark
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Promised, RoundUsed
 from redpaxos.paxos.values import OpenSession, Operations
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch, context, empty_store, end_cycle
-from tests.unit.replica.execution import Echoes, Newer
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch, context, empty_store, end_cycle
+from tests.paxos.replica.execution import Echoes, Newer
 
 DECREE = decree_group("colour")
 

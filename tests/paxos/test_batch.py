@@ -7,7 +7,7 @@ from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Batch, ClassChange, CloseSession, Command, Entry, OpenSession, Operations
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, batch, empty_store
+from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, batch, empty_store
 
 HUGE = Command("huge", b'"' + b"x" * 1_000_000 + b'"')
 

@@ -16,7 +16,7 @@ from redpaxos.paxos.messages.local import Begin, FindDecision
 from redpaxos.paxos.messages.wire import Prepare
 from redpaxos.paxos.storage.records import RoundUsed
 from redpaxos.paxos.storage.snapshot import SnapshotPart
-from tests.unit.node_context import FIRST
+from tests.helpers.node_context import FIRST
 
 PREPARE = Prepare(FIRST, 0)
 

@@ -9,7 +9,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group, decree_name, is_decree, members_group
 from redpaxos.paxos.members import Membership, decode_members, encode_members, first_members, successor
 from redpaxos.paxos.quorum import majority
-from tests.unit.node_context import context
+from tests.helpers.node_context import context
 
 FOUNDERS = first_members(("n3", "n1", "n2"))
 

@@ -11,7 +11,7 @@ from redpaxos.paxos.values import (
     operations_size,
     split_operations,
 )
-from tests.unit.node_context import BLUE
+from tests.helpers.node_context import BLUE
 
 
 def operations(

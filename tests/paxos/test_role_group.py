@@ -44,7 +44,7 @@ from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.scrub.chosen_mark import ChosenMark
 from redpaxos.paxos.scrub.snapshot_check import SnapshotCheck
 from redpaxos.paxos.storage.records import RoundUsed
-from tests.unit.node_context import FIRST, context, empty_store
+from tests.helpers.node_context import FIRST, context, empty_store
 
 DECREE = decree_group("colour")
 

@@ -15,7 +15,7 @@ from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Learned, RoundUsed, may_wait
 from redpaxos.paxos.values import Entry, OpenSession, Operations
-from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store
+from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context, empty_store
 
 TIMER = Expired("any")
 ENTRY = Entry(1, 0, FIRST, "", b"1")

@@ -21,14 +21,14 @@ from packaging.requirements import Requirement
 
 from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.version import __version__
-from tests.readme.pages import blocks, links, quoted, table
-from tests.readme.reader import Reader, matches
-from tests.releases import EARLIER, wheel_of
-from tests.servers import RedisServer
+from tests.helpers.releases import EARLIER, wheel_of
+from tests.helpers.servers import RedisServer
+from tests.project.manual.pages import blocks, links, quoted, table
+from tests.project.manual.reader import Reader, matches
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 DEADLINE_SECONDS = 90
 APPLICATION = {
     "actors.py": "NAME = 'the actors of a play'\n",

@@ -15,7 +15,7 @@ from pathlib import Path
 import grimp
 import pytest
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 # They lie at the top of the repository, and links make them parts of the package.
 PARTS = ("actors", "transport", "paxos")
 PACKAGES = sorted({path.parent for folder in ("redpaxos", *PARTS) for path in (ROOT / folder).rglob("__init__.py")})

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-ROOT = Path(__file__).parent.parent
+ROOT = Path(__file__).parents[2]
 KV = "redpaxos/paxos/machines/kv"
 PRINTER = "redpaxos/cli/slot_printer.py"
 ENCODER = "redpaxos/rpc/kv_messages.py"

@@ -11,9 +11,9 @@ import redpaxos
 from redpaxos.paxos.messages.codec import LATEST_WIRE_VERSION
 from redpaxos.paxos.storage import formats
 from redpaxos.paxos.storage.formats import RELEASE, snapshot_format, store_format, wire_version
-from tests.releases import EARLIER
+from tests.helpers.releases import EARLIER
 
-ROOT = Path(__file__).resolve().parent.parent
+ROOT = Path(__file__).resolve().parents[2]
 
 
 def printed(*arguments):

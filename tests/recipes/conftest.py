@@ -11,8 +11,8 @@ from redpaxos.node import Node, NodeConfig
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.both_clients import Covered, Loop
-from tests.integration.cluster import eventually
+from tests.helpers.both_clients import Covered, Loop
+from tests.helpers.cluster import eventually
 
 
 @pytest.fixture(scope="module")

@@ -27,10 +27,10 @@ import redpaxos
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError
 from redpaxos.kv import Append, Condition, Subject, Transaction, appended_key
 from redpaxos.once import current_token, once
-from tests.integration.cluster import Cluster, eventually
-from tests.parts import Ended, work_off
-from tests.proxy import Proxy
-from tests.servers import RedisServer, freeze
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.parts import Ended, work_off
+from tests.helpers.proxy import Proxy
+from tests.helpers.servers import RedisServer, freeze
 
 FAULTS = ("stopped", "killed", "cut off")
 TTL_SECONDS = 0.5

@@ -17,7 +17,7 @@ from redpaxos.errors import RedpaxosError, RejectedError
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.runs.simulation import plan_of
 from redpaxos.simulation.scenarios.plan import CLUSTER, NodePlan, Plan
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.recipes.invariants import RECIPES, Interrupt
 from tests.simulation.library import USER, ClientSimulation
 from tests.simulation.seeds import try_seeds

@@ -5,8 +5,8 @@ import pytest
 import redpaxos.recipes
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.recipes import EmptyError
-from tests.integration.cluster import Cluster, eventually
-from tests.releases import OldClientError
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.releases import OldClientError
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -9,7 +9,7 @@ from redpaxos.locks.requests import ClaimRequests
 from redpaxos.paxos.machines.kv.claims import FreeWatch, SparingWatches
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.recipes import EmptyError
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 @pytest.fixture

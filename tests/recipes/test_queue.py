@@ -21,8 +21,8 @@ from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.recipes import EmptyError
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryTransport
-from tests.integration.cluster import eventually
-from tests.transport.inbox import wait_until
+from tests.helpers.cluster import eventually
+from tests.helpers.inbox import wait_until
 
 pytestmark = pytest.mark.slow
 

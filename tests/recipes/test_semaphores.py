@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos import LockLostError, LockTimeoutError, RejectedError
 from redpaxos.kv import Put
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 def names(claims):

@@ -8,7 +8,7 @@ import pytest
 
 from redpaxos import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import KeyValueStore, Swap
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 def test_a_counter_adds_up_what_many_callers_add(cluster, threads):

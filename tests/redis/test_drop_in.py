@@ -27,7 +27,7 @@ from redpaxos.node import Node, NodeConfig
 from redpaxos.redis.acquisition import Acquisition
 from redpaxos.redis.clients import client_for
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 

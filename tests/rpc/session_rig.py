@@ -11,7 +11,7 @@ from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind,
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.paxos.values import Operations
 from redpaxos.rpc.sessions import PendingOperation
-from tests.unit.client.rig import SEARCH, Rig
+from tests.rpc.rig import SEARCH, Rig
 
 SESSION = 4
 DONE, NOT_DONE, UNKNOWN, REJECTED = type(None), NotDoneError, OutcomeUnknownError, RejectedError

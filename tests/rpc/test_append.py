@@ -9,7 +9,7 @@ from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import Append, Entry
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.transport.base import TransportDownError
-from tests.unit.client.rig import Rig
+from tests.rpc.rig import Rig
 
 PAIR = Append("r", (b"1", b"2"), is_batch=True, if_last_revision=5)
 ENTRIES = (Entry(6, 3, Ballot(1, "n1"), "r", b"1", 2), Entry(7, 3, Ballot(1, "n1"), "", b"2"))
@@ -145,7 +145,7 @@ def test_an_overloaded_leader_ends_an_append_unless_it_retries():
 
 
 def test_nothing_is_sent_to_a_cluster_that_is_not_finalized(monkeypatch):
-    monkeypatch.setattr("tests.unit.client.rig.RELEASE", APPEND_RELEASE - 1)
+    monkeypatch.setattr("tests.rpc.rig.RELEASE", APPEND_RELEASE - 1)
     rig = Rig()
     task = rig.start(rig.engine.append(PAIR, TIMEOUT))
     rig.names("n1", "n1")

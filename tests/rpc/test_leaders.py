@@ -13,8 +13,8 @@ from redpaxos.paxos.messages.wire import (
     TransferLeadership,
 )
 from redpaxos.rpc.leaders import leads
-from tests.unit.client.rig import MEMBERS, SEARCH, Rig
-from tests.unit.client.samples import DECREE, ENTRY
+from tests.rpc.rig import MEMBERS, SEARCH, Rig
+from tests.rpc.samples import DECREE, ENTRY
 
 OWNER, LEADER = ("n1", 4), ("n2", 7)
 

@@ -15,7 +15,7 @@ from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.producer_queue import ProducerQueue
 from redpaxos.rpc.producer_record import UnverifiedError
 from redpaxos.transport.base import TransportDownError
-from tests.unit.client.rig import Rig
+from tests.rpc.rig import Rig
 
 TIMEOUT = 10.0
 
@@ -114,7 +114,7 @@ def test_an_abandoned_producer_finishes_only_the_batch_in_flight():
 
 
 def test_a_cluster_that_is_not_finalized_rejects_the_whole_batch(monkeypatch):
-    monkeypatch.setattr("tests.unit.client.rig.RELEASE", APPEND_RELEASE - 1)
+    monkeypatch.setattr("tests.rpc.rig.RELEASE", APPEND_RELEASE - 1)
     sender = Sender()
     sender.send(b"1", b"2")
     sender.names("n1", "n1")

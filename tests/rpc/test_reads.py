@@ -1,7 +1,7 @@
 """Which node a client reads from, and when it asks again."""
 
 from redpaxos.paxos.messages.reads import Answer
-from tests.unit.client.rig import SEARCH, Rig
+from tests.rpc.rig import SEARCH, Rig
 
 
 def asked(rig, *names):

@@ -8,8 +8,8 @@ from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.values import Command
 from redpaxos.transport.base import PayloadTooLargeError, TransportClosedError, TransportDownError, TransportError
-from tests.unit.client.rig import MEMBERS, SEARCH, Rig
-from tests.unit.client.samples import DECREE, ENTRY
+from tests.rpc.rig import MEMBERS, SEARCH, Rig
+from tests.rpc.samples import DECREE, ENTRY
 
 BLUE = Command("r", b'"blue"')
 TIMEOUT = 60.0

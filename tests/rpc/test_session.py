@@ -10,7 +10,7 @@ from redpaxos.errors import CommandRaisedError
 from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.wire import Result, ResultKind, Results
 from redpaxos.paxos.values import CloseSession, OpenSession, Operations
-from tests.unit.client.session_rig import (
+from tests.rpc.session_rig import (
     DONE,
     NOT_DONE,
     REJECTED,

@@ -3,7 +3,7 @@ are not done.
 """
 
 from redpaxos.transport.base import TransportDownError
-from tests.unit.client.session_rig import DONE, NOT_DONE, SessionRig, idle, located, numbers_in
+from tests.rpc.session_rig import DONE, NOT_DONE, SessionRig, idle, located, numbers_in
 
 
 def test_a_declined_client_pauses_longer_each_time():

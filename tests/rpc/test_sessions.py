@@ -10,7 +10,7 @@ from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind,
 from redpaxos.paxos.values import CloseSession, OpenSession
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.sessions import PendingOperation
-from tests.unit.client.rig import SEARCH, Rig
+from tests.rpc.rig import SEARCH, Rig
 
 
 class Served(Rig):

@@ -13,8 +13,8 @@ from redpaxos.paxos.requests.answers import fitted
 from redpaxos.paxos.settings import CALL_SETTINGS
 from redpaxos.paxos.values import Command
 from redpaxos.rpc.sessions import PendingOperation
-from tests.unit.client.rig import SEARCH, Rig
-from tests.unit.client.session_rig import DONE, NOT_DONE, SESSION, UNKNOWN, actions_in, idle, numbers_in, opened
+from tests.rpc.rig import SEARCH, Rig
+from tests.rpc.session_rig import DONE, NOT_DONE, SESSION, UNKNOWN, actions_in, idle, numbers_in, opened
 
 WINDOW_BYTES = CALL_SETTINGS.window_bytes
 LARGE = bytes(300_000)

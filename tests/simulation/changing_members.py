@@ -17,7 +17,7 @@ from redpaxos.simulation.scenarios.fault_kinds import STOPPED_BY_DAMAGE
 from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.members import changing_members, replacing
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 from tests.simulation.truncated_logs import without_short_horizon
 

@@ -17,7 +17,7 @@ from redpaxos.simulation.scenarios.targeted.appends import appending
 from redpaxos.simulation.scenarios.targeted.damage import can_be_damaged, damaging
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting, truncating
 from redpaxos.simulation.scenarios.targeted.sequential import with_general_paths
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 from tests.simulation.truncated_logs import without_short_horizon
 

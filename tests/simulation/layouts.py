@@ -9,7 +9,7 @@ import sys
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import RETIRED
 from redpaxos.simulation.scenarios.swarm import draw_layout
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 
 

@@ -23,8 +23,8 @@ from redpaxos.simulation.runs.simulation import LINEARIZABILITY, Result, Simulat
 from redpaxos.simulation.scenarios.fault_kinds import EMPTIED
 from redpaxos.simulation.scenarios.plan import CLUSTER, Plan
 from redpaxos.simulation.world.network import Endpoint
-from tests.histories import LOG, Chronicle, label_of
-from tests.parts import Ended
+from tests.helpers.histories import LOG, Chronicle, label_of
+from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 from tests.simulation.virtual_threads import VirtualThreads
 

@@ -7,7 +7,7 @@ A run that was stopped continues from FILE.
 import sys
 from collections.abc import Iterable
 
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.link_graph_run import Graph, GraphRun, some_graphs
 from tests.simulation.seeds import try_seeds
 

@@ -25,7 +25,7 @@ from redpaxos.simulation.scenarios.targeted.members import replacing, tolerates_
 from redpaxos.simulation.scenarios.targeted.streams import streaming
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.world.disks import Disk
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 from tests.simulation.truncated_logs import without_short_horizon
 

@@ -34,7 +34,7 @@ from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.forgetting import truncating
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.transport.base import TransportError
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.library import USER, ClientSimulation
 from tests.simulation.seeds import try_seeds
 from tests.simulation.truncated_logs import without_short_horizon

@@ -7,7 +7,7 @@ from argparse import ArgumentParser
 from collections.abc import Callable
 from functools import partial
 
-from tests.parts import Ended, parse_arguments, spans, work_off
+from tests.helpers.parts import Ended, parse_arguments, spans, work_off
 
 
 def try_seeds(try_some: Callable[[int, int], Ended], name: str = "seeds", part_count: int = 50) -> int:

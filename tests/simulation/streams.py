@@ -26,7 +26,7 @@ from redpaxos.simulation.scenarios.targeted.networks import with_several_servers
 from redpaxos.simulation.scenarios.targeted.sequential import with_general_paths
 from redpaxos.simulation.scenarios.targeted.streams import streaming
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded, upgrading
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 from tests.simulation.truncated_logs import without_short_horizon
 

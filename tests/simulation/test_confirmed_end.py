@@ -3,8 +3,8 @@
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 NAMES = ("n1", "n2", "n3")
 

@@ -7,12 +7,12 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.consensus.decree_proposer import DecreeProposer, DecreeProposerMessage
 from redpaxos.paxos.effects import Effects
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
 from tests.simulation.exhaustive.actors import Actors
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.network import Network, System
 from tests.simulation.exhaustive.search import EndlessError, search
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 COUNTING = replace(DECREE, proposers_learn=True, rounds=1, crashes=0)
 """Two ballots, whose owners count votes and notify each other of decisions."""

@@ -8,8 +8,8 @@ from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import expiring, keeping
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded, upgrading
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 # Few runs last until a key expires. This seed's run does, so searches that need an expiry start there.
 A_KEY_ENDS = 31

@@ -16,7 +16,7 @@ from redpaxos.simulation.linearizability.history import (
 )
 from redpaxos.simulation.linearizability.models import KeyValueModel
 from redpaxos.simulation.linearizability.page import history_page, run_page
-from tests.histories import Recorder
+from tests.helpers.histories import Recorder
 from tests.simulation.fenced_lock import FencedLock
 from tests.simulation.histories_at_random import OBJECTS, random_history
 

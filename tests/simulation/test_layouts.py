@@ -11,8 +11,8 @@ from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import COPY_RESTORED, MEMORY_LOST, RETIRED
 from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw_layout
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 
 def plans(is_wanted: Callable[[Plan], bool], plan_count: int) -> list[Plan]:

@@ -12,8 +12,6 @@ from redpaxos.paxos.election.candidate import Candidate, CandidateMessage, InOff
 from redpaxos.paxos.election.responder import ElectionResponder, ElectionResponderMessage
 from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StepDown
 from redpaxos.paxos.messages.wire import Probe, ProbeReply
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
 from tests.simulation.link_graph_run import (
     GraphRun,
     Pair,
@@ -26,6 +24,8 @@ from tests.simulation.link_graph_run import (
     some_graphs,
 )
 from tests.simulation.link_graphs import faults_under
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 PARTS = 4
 

@@ -11,8 +11,8 @@ from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.world.cluster import PRODUCTION
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 NAMES = ("n1", "n2", "n3")
 

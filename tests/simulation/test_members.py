@@ -22,9 +22,9 @@ from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.members import changing_members, tolerates_changes
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
 from tests.simulation.changing_members import changing, run_changing
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 NAMES = ("n1", "n2", "n3")
 PUT = encode(Put("k", b"x" * 300))

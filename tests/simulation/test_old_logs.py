@@ -20,8 +20,8 @@ from redpaxos.simulation.scenarios.targeted.disks import (
     roll_back_in_duel,
     roll_back_proposer,
 )
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 Draw = Callable[[Plan, Random], Plan]
 

@@ -7,8 +7,8 @@ import pytest
 from redpaxos.paxos.machines.kv.quota import Quota
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.swarm import draw
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 
 def results_with_quotas(count):

@@ -20,8 +20,8 @@ from redpaxos.simulation.world.cluster import NullObserver
 from redpaxos.simulation.world.file_system import SECTOR_BYTES, FileSystem
 from redpaxos.simulation.world.real_stores import temporary_disks
 from redpaxos.simulation.world.world import World
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 BALLOT = Ballot(1, "n1")
 SYNCED: list[Record] = [Promised("log", BALLOT), Voted("log", 0, BALLOT, b"synced")]

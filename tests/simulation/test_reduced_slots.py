@@ -4,9 +4,9 @@ from collections import Counter
 
 import pytest
 
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
 from tests.simulation.reduced_slots import run_checked
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 pytestmark = pytest.mark.slow
 

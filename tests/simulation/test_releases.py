@@ -9,9 +9,9 @@ from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting
 from redpaxos.simulation.scenarios.targeted.upgrades import upgrading
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
 from tests.simulation.truncated_logs import truncated
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 
 def upgrades(seeds):

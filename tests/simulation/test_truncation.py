@@ -9,9 +9,9 @@ import pytest
 
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import SNAPSHOT_LOST
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
 from tests.simulation.truncated_logs import LAYOUTS, trimmed, truncated
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 
 @pytest.mark.slow

@@ -15,7 +15,7 @@ from redpaxos.simulation.scenarios.plan import NodePlan, Plan
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.appends import appending
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting, truncating
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 
 _ROLES = {"n": ("acceptor", "proposer", "learner"), "a": ("acceptor",), "p": ("proposer",), "l": ("learner",)}

@@ -33,7 +33,7 @@ def _modules() -> list[ModuleType]:
     names = [f"redpaxos.{found.name}" for found in iter_modules(redpaxos.__path__) if found.name in _LIBRARY]
     for name in list(names):
         names += (found.name for found in iter_modules(getattr(import_module(name), "__path__", []), f"{name}."))
-    return [import_module(name) for name in (*names, *_BACKUP, "redpaxos.support.threads", "tests.histories")]
+    return [import_module(name) for name in (*names, *_BACKUP, "redpaxos.support.threads", "tests.helpers.histories")]
 
 
 class Process:

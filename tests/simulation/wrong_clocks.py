@@ -21,7 +21,7 @@ from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.fault_kinds import WALL_CLOCK_SET
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 
 _SETTINGS = Settings(heartbeat_seconds=0.2, election_timeout_seconds=0.6, election_jitter_seconds=0.1)

@@ -11,8 +11,8 @@ import redpaxos.asyncio
 from redpaxos import AddressError, NodeFailedError, RedpaxosError
 from redpaxos.testing import LocalCluster
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.servers import free_port
-from tests.stopwatch import within
+from tests.helpers.servers import free_port
+from tests.helpers.stopwatch import within
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 

@@ -16,7 +16,7 @@ from redpaxos.testing.contract import TransportContract
 from redpaxos.textbook import Acceptor, Network, Proposer
 from redpaxos.transport.base import TransportError
 from redpaxos.transport.custom import completed
-from tests.readme.pages import blocks
+from tests.project.manual.pages import blocks
 
 
 class Bus:

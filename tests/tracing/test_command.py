@@ -14,10 +14,10 @@ from redpaxos.cli import cli
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import Prepare
-from tests.cli.command_line import DEADLINE_SECONDS, Output
-from tests.forks import Fork
-from tests.integration.cluster import Cluster, eventually
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.command_line import DEADLINE_SECONDS, Output
+from tests.helpers.forks import Fork
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -7,7 +7,7 @@ from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis import link, polled
 from redpaxos.transport.redis.fallbacks import PlainParser, SelectPoller
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 from tests.transport.dying_server import DyingServer
 from tests.transport.polling_thread import PollingThread
 

@@ -3,7 +3,7 @@
 from itertools import count
 
 from redpaxos.transport.open import open_transport
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
 
 
 class DyingServer:

@@ -16,9 +16,9 @@ from redpaxos.transport.redis import dialer
 from redpaxos.transport.redis.heartbeat import Backoff
 from redpaxos.transport.redis.threaded import ThreadedTransport
 from redpaxos.transport.redis.urls import find_addresses
-from tests.processes import has_ended
-from tests.servers import RedisServer
-from tests.transport.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.processes import has_ended
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 LONG_SECONDS = 60

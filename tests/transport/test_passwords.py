@@ -7,7 +7,7 @@ from redpaxos.transport import passwords
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.redis.urls import find_addresses
-from tests.logs import messages_from
+from tests.helpers.logs import messages_from
 
 
 @pytest.fixture(autouse=True)

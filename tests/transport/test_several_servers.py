@@ -10,8 +10,8 @@ from redis.retry import Retry
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis import heartbeat, link
-from tests.servers import RedisServer, Sentinel, free_port
-from tests.transport.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.servers import RedisServer, Sentinel, free_port
 
 pytestmark = pytest.mark.server
 

@@ -1,4 +1,4 @@
-"""The library's threads, beside gevent. tests/cli/test_serve.py has whole programs."""
+"""The library's threads, beside gevent. tests/node/serve/test_serve.py has whole programs."""
 
 import subprocess
 import sys

@@ -9,7 +9,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.repair import AskCopy
 from redpaxos.paxos.replica.truncation import REPORT_AGAIN
 from redpaxos.paxos.storage.records import Truncated
-from tests.unit.node_context import context, empty_store
+from tests.helpers.node_context import context, empty_store
 
 
 @pytest.mark.parametrize(("source", "slot", "is_repeated"), [("a1", 4, True), ("a1", 5, False), ("a2", 4, False)])

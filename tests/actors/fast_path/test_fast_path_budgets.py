@@ -18,7 +18,7 @@ from redpaxos.paxos.effects import StartTimer
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis import heartbeat
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
 
 pytestmark = pytest.mark.server
 

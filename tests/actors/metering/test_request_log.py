@@ -9,8 +9,8 @@ from redpaxos import ConflictError, NotDoneError, OutcomeUnknownError
 from redpaxos.actors.metering.request_log import RequestLog
 from redpaxos.paxos.effects import Announcement
 from redpaxos.testing import LocalCluster
-from tests.integration.cluster import eventually
-from tests.unit.node_context import context
+from tests.helpers.cluster import eventually
+from tests.helpers.node_context import context
 
 SECRET = "hush-hush"
 

@@ -9,9 +9,9 @@ import redis
 
 from redpaxos.actors.metering import latency
 from redpaxos.errors import RejectedError
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.monitoring.nodes import metric
-from tests.monitoring.readiness import HTTP, run
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.monitored_nodes import metric
+from tests.helpers.readiness import HTTP, run
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 

@@ -10,7 +10,7 @@ import pytest
 from redpaxos.actors.storage.base import Storage
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
-from tests.storage.kinds import ON_DISK, OpenStore
+from tests.actors.storage.kinds import ON_DISK, OpenStore
 
 _OTHER_USER = 65534
 

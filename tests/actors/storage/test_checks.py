@@ -15,8 +15,8 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import KnownChosen, Purged, Removed, Repaired, Truncated
-from tests.storage.kinds import ON_DISK
-from tests.storage.samples import PAGE, UPGRADE, ballot, bare, check_all, contents, learned, some_of_each, vote
+from tests.actors.storage.kinds import ON_DISK
+from tests.actors.storage.samples import PAGE, UPGRADE, ballot, bare, check_all, contents, learned, some_of_each, vote
 
 pytestmark = pytest.mark.slow
 

@@ -20,7 +20,7 @@ from redpaxos.paxos.storage.records import (
     Truncated,
     Voted,
 )
-from tests.storage.samples import PAGE, ballot, bare, contents, learned, some_of_each, vote
+from tests.actors.storage.samples import PAGE, ballot, bare, contents, learned, some_of_each, vote
 
 GROUPS = [
     "",

@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from redpaxos.actors.storage.base import StoreDamagedError
-from tests.storage.kinds import ON_DISK
-from tests.storage.samples import contents, some_of_each
+from tests.actors.storage.kinds import ON_DISK
+from tests.actors.storage.samples import contents, some_of_each
 
 NAME = "acceptor.sqlite3"
 JOURNAL = f"{NAME}-frames"

@@ -1,16 +1,16 @@
-"""Try some crash points of recorded runs, and some damage. `python -m tests.storage.crashes` tries all of both.
+"""Try some crash points of recorded runs, and some damage. `python -m tests.actors.storage.crashes` tries all of both.
 
-Each mutant in tests/storage/crashes/storage_mutants.py must be caught, which shows that the tests can fail.
+Each mutant in tests/actors/storage/crashes/storage_mutants.py must be caught, which shows that the tests can fail.
 """
 
 from pathlib import Path
 
 import pytest
 
-from tests.storage.crashes.damage import damages, do_damage, moments
-from tests.storage.crashes.points import enumerate_points
-from tests.storage.crashes.recording import record
-from tests.storage.crashes.storage_mutants import MUTANTS
+from tests.actors.storage.crashes.damage import damages, do_damage, moments
+from tests.actors.storage.crashes.points import enumerate_points
+from tests.actors.storage.crashes.recording import record
+from tests.actors.storage.crashes.storage_mutants import MUTANTS
 
 pytestmark = pytest.mark.needs("strace")
 

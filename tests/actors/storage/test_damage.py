@@ -16,7 +16,7 @@ import pytest
 from redpaxos.actors.storage.base import StoreDamagedError, StoreMismatchError
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
-from tests.storage.samples import contents, some_of_each, vote
+from tests.actors.storage.samples import contents, some_of_each, vote
 
 pytestmark = pytest.mark.slow
 

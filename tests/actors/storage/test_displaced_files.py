@@ -13,7 +13,7 @@ from redpaxos.actors.storage.base import StoreDamagedError
 from redpaxos.errors import NodeFailedError, RedpaxosError
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.textbook import memory_network
-from tests.storage.samples import contents, some_of_each, vote
+from tests.actors.storage.samples import contents, some_of_each, vote
 
 pytestmark = pytest.mark.slow
 

@@ -25,9 +25,9 @@ from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, KnownChosen, Purged, Removed, Repaired, Truncated
 from redpaxos.paxos.tombstones import CompactedSlot, Tombstone, encode_compacted
-from tests.storage.file_faults import flip, killed
-from tests.storage.kinds import ON_DISK
-from tests.storage.samples import ballot, check_all, learned
+from tests.actors.storage.file_faults import flip, killed
+from tests.actors.storage.kinds import ON_DISK
+from tests.actors.storage.samples import ballot, check_all, learned
 
 pytestmark = pytest.mark.slow
 

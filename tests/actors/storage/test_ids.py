@@ -18,8 +18,8 @@ from redpaxos.paxos.releases import SLOT_IDS_RELEASE
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, Purged, Removed
 from redpaxos.paxos.values import Command
-from tests.storage.kinds import ON_DISK
-from tests.storage.samples import ballot, learned
+from tests.actors.storage.kinds import ON_DISK
+from tests.actors.storage.samples import ballot, learned
 
 UPGRADE = Releases().turn_to(SLOT_IDS_RELEASE)
 

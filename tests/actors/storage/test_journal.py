@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.actors.storage.base import StoreDamagedError
 from redpaxos.actors.storage.journal import SECTOR_BYTES, Journal, create_journal, read_journal
-from tests.storage.crashes import storage_mutants
+from tests.actors.storage.crashes import storage_mutants
 
 STORE = "5" * 32
 SECTOR_COUNT = 8

@@ -24,8 +24,8 @@ from redpaxos.paxos.storage.records import (
     Truncated,
     Voted,
 )
-from tests.storage.kinds import ON_DISK
-from tests.storage.samples import PAGE, check_all, contents
+from tests.actors.storage.kinds import ON_DISK
+from tests.actors.storage.samples import PAGE, check_all, contents
 
 # `make prove` gives all tests a seed, and hypothesis warns about those that always draw the same examples.
 pytestmark = [pytest.mark.timeout(300), pytest.mark.filterwarnings("ignore:The --hypothesis-seed")]

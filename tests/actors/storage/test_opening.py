@@ -18,8 +18,8 @@ from redpaxos.actors.storage.opening import journal_of
 from redpaxos.actors.storage.schema import Row
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.errors import InvariantViolation
-from tests.storage.kinds import OpenStore
-from tests.storage.samples import contents, learned, some_of_each, vote
+from tests.actors.storage.kinds import OpenStore
+from tests.actors.storage.samples import contents, learned, some_of_each, vote
 
 
 def copy_as_left_by_a_kill(source: Path, target: Path) -> Path:

@@ -12,11 +12,11 @@ from typing import IO
 import pytest
 
 from redpaxos.actors.storage.base import StoreInUseError
-from tests.storage.kinds import OpenStore
-from tests.storage.samples import PAGE
-from tests.storage.writer import VALUE_BYTES
+from tests.actors.storage.kinds import OpenStore
+from tests.actors.storage.samples import PAGE
+from tests.actors.storage.writer import VALUE_BYTES
 
-REPOSITORY = Path(__file__).parents[2]
+REPOSITORY = Path(__file__).parents[3]
 StartWriter = Callable[..., "subprocess.Popen[str]"]
 
 pytestmark = [pytest.mark.slow, pytest.mark.processes]
@@ -28,8 +28,8 @@ def path(tmp_path: Path) -> Path:
 
 
 def start(kind: str, path: Path, what: str, *arguments: str, under: tuple[str, ...] = ()) -> "subprocess.Popen[str]":
-    """Start tests/storage/writer.py as a process, through the command `under` if there is one."""
-    command = [*under, sys.executable, "-m", "tests.storage.writer", kind, what, str(path), *arguments]
+    """Start tests/actors/storage/writer.py as a process, through the command `under` if there is one."""
+    command = [*under, sys.executable, "-m", "tests.actors.storage.writer", kind, what, str(path), *arguments]
     return subprocess.Popen(
         command, cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     )
@@ -148,7 +148,7 @@ def test_after_a_failed_sync_nothing_is_acknowledged_any_more(
 def test_a_sync_that_fails_while_a_store_is_opened_is_explained(path: Path, store_kind: str, position: int) -> None:
     script = (
         "import sys\nfrom pathlib import Path\n"
-        "from redpaxos.actors.storage.base import StorageError\nfrom tests.storage.kinds import ON_DISK\n"
+        "from redpaxos.actors.storage.base import StorageError\nfrom tests.actors.storage.kinds import ON_DISK\n"
         "try: ON_DISK[sys.argv[2]](Path(sys.argv[1]), cluster='c', node='n1').close()\n"
         "except StorageError as error: print(error)"
     )

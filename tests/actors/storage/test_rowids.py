@@ -11,8 +11,8 @@ from redpaxos.paxos.releases import ROWID_RELEASE
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Purged, Removed, Repaired, Truncated
-from tests.storage.kinds import ON_DISK
-from tests.storage.samples import PAGE, ballot, check_all, contents, learned, some_of_each, vote
+from tests.actors.storage.kinds import ON_DISK
+from tests.actors.storage.samples import PAGE, ballot, check_all, contents, learned, some_of_each, vote
 
 pytestmark = pytest.mark.slow
 

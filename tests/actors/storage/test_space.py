@@ -12,7 +12,7 @@ from redpaxos.paxos.notes import Run, encode_notes
 from redpaxos.paxos.storage.formats import RELEASE, Releases
 from redpaxos.paxos.storage.records import Learned, Purged, ReducedThrough, Removed
 from redpaxos.paxos.tombstones import CompactedSlot, Tombstone, encode_compacted
-from tests.unit.node_context import FIRST
+from tests.helpers.node_context import FIRST
 
 SLOTS = range(600)
 

@@ -17,8 +17,8 @@ from redpaxos.paxos.releases import ROWID_RELEASE, STORE_CHECK_RELEASE
 from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, KnownChosen, Promised, Purged, Record, Removed, RoundUsed, Truncated
-from tests.storage.kinds import ON_DISK
-from tests.storage.samples import PAGE, ballot, check_all, learned, vote
+from tests.actors.storage.kinds import ON_DISK
+from tests.actors.storage.samples import PAGE, ballot, check_all, learned, vote
 
 NAME = "store.sqlite3"
 STEP_SLOTS = 40

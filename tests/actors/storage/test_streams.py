@@ -15,8 +15,8 @@ from redpaxos.paxos.notes import Run, encode_notes
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, KnownChosen, Learned, Purged, Removed, Repaired, Truncated
-from tests.storage.file_faults import flip, killed
-from tests.storage.samples import PAGE, ballot, check_all
+from tests.actors.storage.file_faults import flip, killed
+from tests.actors.storage.samples import PAGE, ballot, check_all
 
 
 @pytest.fixture(autouse=True)

@@ -7,7 +7,7 @@ from redpaxos.node import STORAGES
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, Learned, Purged, Removed
-from tests.unit.node_context import FIRST
+from tests.helpers.node_context import FIRST
 
 
 def slot(number, name, value=b"value"):

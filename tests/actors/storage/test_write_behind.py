@@ -14,7 +14,7 @@ from redpaxos.actors.storage.opening import open_database
 from redpaxos.actors.storage.write_behind import WriteBehind
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.storage.records import Promised, Record, Truncated, Voted
-from tests.storage.samples import learned
+from tests.actors.storage.samples import learned
 
 
 @pytest.fixture

@@ -1,8 +1,11 @@
 """Open a store in a process and write to it, for tests that kill it or trace its system calls.
 
-    python -m tests.storage.writer KIND hold PATH       opens, prints "open", and waits for the end of its input
-    python -m tests.storage.writer KIND loop PATH       writes votes for slots 0, 1, 2, ... and prints each synced slot
-    python -m tests.storage.writer KIND sequence PATH   writes synced, unsynced, synced; prints a line around each
+    python -m tests.actors.storage.writer KIND hold PATH
+        opens, prints "open", and waits for the end of its input
+    python -m tests.actors.storage.writer KIND loop PATH
+        writes votes for slots 0, 1, 2, ... and prints each synced slot
+    python -m tests.actors.storage.writer KIND sequence PATH
+        writes synced, unsynced, synced; prints a line around each
 
 KIND is `journal` or `sqlite`. `loop` has a last, optional argument: the most bytes that a file of this process may
 have.
@@ -16,8 +19,8 @@ from pathlib import Path
 
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.sqlite import SqliteStorage
-from tests.storage.kinds import ON_DISK
-from tests.storage.samples import vote
+from tests.actors.storage.kinds import ON_DISK
+from tests.actors.storage.samples import vote
 
 VALUE_BYTES = 2000
 

@@ -37,7 +37,7 @@ from redpaxos.textbook import (
     redis_network,
 )
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
 
 SECONDS = 30
 THREE = [1, 2, 3]

@@ -12,7 +12,7 @@ import pytest
 import redpaxos
 from redpaxos.testing import LocalCluster
 from redpaxos.textbook import Acceptor, Learner, Network, Proposer, memory_network, redis_network
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
 
 pytest_plugins = ["pytester"]
 

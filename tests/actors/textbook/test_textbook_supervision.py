@@ -8,7 +8,7 @@ import pytest
 
 import redpaxos
 from redpaxos.textbook import Acceptor, Learner, Proposer
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
 
 SECONDS = 60
 FAILED = (redpaxos.NotDoneError, redpaxos.OutcomeUnknownError)

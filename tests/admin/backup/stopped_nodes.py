@@ -6,7 +6,7 @@ from redpaxos.admin.backup.directories import back_up_directories
 from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, KeyRecord
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.records import Learned, Voted
-from tests.unit.node_context import FIRST, batch
+from tests.helpers.node_context import FIRST, batch
 
 
 def learned(slot, command, ballot=FIRST):

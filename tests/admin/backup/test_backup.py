@@ -19,11 +19,11 @@ from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.transport.open import open_transport
-from tests.cli.backup_samples import FORMAT_1
-from tests.cli.command_line import lines_of, said
-from tests.integration.cluster import Cluster, eventually
-from tests.stores import admitted
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
+from tests.admin.backup.backup_samples import FORMAT_1
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.command_line import lines_of, said
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
+from tests.helpers.stores import admitted
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

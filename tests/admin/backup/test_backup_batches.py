@@ -11,9 +11,9 @@ from redpaxos.admin.backup.file import BackupFile, EntryRecord
 from redpaxos.admin.backup.source import ask
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT
-from tests.cli.member_changes import run
-from tests.integration.cluster import Cluster, eventually
-from tests.integration.reply_channel import answer_to
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.member_changes import run
+from tests.helpers.reply_channel import answer_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

@@ -9,8 +9,8 @@ from redpaxos.admin.backup.directories import back_up_directories
 from redpaxos.admin.backup.file import BackupFile, EntryRecord
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.errors import NotDoneError, RejectedError
-from tests.integration.cluster import Cluster, eventually
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 

@@ -26,10 +26,10 @@ from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import Learned, Promised, Truncated, Voted
 from redpaxos.paxos.values import Append, Command, Trim, Upgrade
 from redpaxos.transport.open import open_transport
-from tests.cli.command_line import said
-from tests.cli.stopped_nodes import backup_of, data_in, learned, voted
-from tests.integration.cluster import Cluster
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, batch
+from tests.admin.backup.stopped_nodes import backup_of, data_in, learned, voted
+from tests.helpers.cluster import Cluster
+from tests.helpers.command_line import said
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, batch
 
 
 @pytest.fixture

@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from redpaxos import NotDoneError, RejectedError
 from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, KeyRecord, Summary, write_file
 from redpaxos.admin.backup.saving import check_replaceable
-from tests.cli.backup_samples import FORMAT_1, SAVED
-from tests.cli.command_line import DEADLINE_SECONDS, said
+from tests.admin.backup.backup_samples import FORMAT_1, SAVED
+from tests.helpers.command_line import DEADLINE_SECONDS, said
 
 ONE, OTHER = "1" * 16, "2" * 16
 

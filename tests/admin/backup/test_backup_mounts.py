@@ -12,8 +12,8 @@ from redpaxos import NotDoneError, serve
 from redpaxos.actors.storage import files
 from redpaxos.admin.backup.file import BackupFile, Summary, write_file
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.cli.backup_samples import SAVED
-from tests.cli.command_line import DEADLINE_SECONDS
+from tests.admin.backup.backup_samples import SAVED
+from tests.helpers.command_line import DEADLINE_SECONDS
 
 RECORDS = [SAVED.header, Summary()]
 FULL_SYNC = 51

@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from redpaxos.admin.backup.file import PLAIN_FORMAT, SPARSE_FORMAT, BackupFile, EntryRecord, write_records
 from redpaxos.admin.backup.restore import restore_backup
-from tests.cli.member_changes import run
-from tests.cli.retention import (
+from tests.helpers.member_changes import run
+from tests.helpers.reply_channel import answer_to
+from tests.helpers.retention import (
     NO_WINDOW,
     PURGING,
     await_expiry,
@@ -18,7 +19,6 @@ from tests.cli.retention import (
     opened,
     running,
 )
-from tests.integration.reply_channel import answer_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

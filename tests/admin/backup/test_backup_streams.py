@@ -10,8 +10,10 @@ from redpaxos.admin.backup import restore
 from redpaxos.admin.backup.file import SPARSE_FORMAT, EntryRecord, StreamRecord
 from redpaxos.admin.backup.log import RestoredLog
 from redpaxos.admin.backup.source import Source, ask
-from tests.cli.member_changes import run
-from tests.cli.retention import (
+from tests.helpers.cluster import eventually
+from tests.helpers.member_changes import run
+from tests.helpers.reply_channel import answer_to
+from tests.helpers.retention import (
     NO_WINDOW,
     PURGING,
     await_expiry,
@@ -22,8 +24,6 @@ from tests.cli.retention import (
     running,
     truncate,
 )
-from tests.integration.cluster import eventually
-from tests.integration.reply_channel import answer_to
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

@@ -21,10 +21,10 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import Append, Command, OpenSession, Operations, Part, Upgrade
 from redpaxos.transport.open import open_transport
-from tests.cli.stopped_nodes import backup_of, data_in, learned, voted
-from tests.integration.cluster import eventually
-from tests.stores import admitted
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, batch
+from tests.admin.backup.stopped_nodes import backup_of, data_in, learned, voted
+from tests.helpers.cluster import eventually
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, batch
+from tests.helpers.stores import admitted
 
 pytestmark = [pytest.mark.server, pytest.mark.slow]
 

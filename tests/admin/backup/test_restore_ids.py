@@ -10,7 +10,7 @@ from redpaxos import RejectedError
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.cli import cli
-from tests.integration.cluster import Cluster
+from tests.helpers.cluster import Cluster
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

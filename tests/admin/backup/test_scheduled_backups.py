@@ -22,11 +22,11 @@ from redpaxos import NotDoneError, RejectedError
 from redpaxos.admin.backup.file import BackupFile, Summary, write_file
 from redpaxos.admin.backup.retention import verify_and_prune
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
-from tests.cli.command_line import DEADLINE_SECONDS, MEMBERS, lines_of, said
-from tests.integration.cluster import eventually
-from tests.pods import client_secret, environment_of, mount_secret
+from tests.helpers.cluster import eventually
+from tests.helpers.command_line import DEADLINE_SECONDS, MEMBERS, lines_of, said
+from tests.helpers.pods import client_secret, environment_of, mount_secret
 
-DEPLOY = Path(__file__).parents[2] / "docs/deploy"
+DEPLOY = Path(__file__).parents[3] / "docs/deploy"
 UNITS = ("redpaxos@.service", "redpaxos-backup.service")
 PROGRAM = (sys.executable, "-m", "redpaxos")
 FORMAT_1 = Path(__file__).with_name("format-1.backup")

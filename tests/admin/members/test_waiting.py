@@ -6,7 +6,7 @@ from redpaxos.actors.storage.base import StoreIdentity
 from redpaxos.admin.members.waiting import WaitingNode, waiting_stores
 from redpaxos.client import Client
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 def test_nodes_that_wait_name_their_stores_and_no_request_for_reports_gets_their_answers():

@@ -6,8 +6,8 @@ from redpaxos import NotDoneError
 from redpaxos.client import Client, thread_of
 from redpaxos.rpc import thread
 from redpaxos.rpc.futures import wait_for
-from tests.integration.cluster import eventually
-from tests.locks.cable import Cable
+from tests.helpers.cable import Cable
+from tests.helpers.cluster import eventually
 
 HOLDINGS = {
     "lock": lambda client: client.lock("job", ttl=600).acquire(),

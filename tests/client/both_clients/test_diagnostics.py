@@ -14,7 +14,7 @@ from redpaxos.node.config import NodeConfig
 from redpaxos.once import once
 from redpaxos.redis.lock import Lock as DropIn
 from redpaxos.testing import LocalCluster
-from tests.servers import free_port
+from tests.helpers.servers import free_port
 
 
 @pytest.fixture

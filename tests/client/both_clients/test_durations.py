@@ -25,7 +25,7 @@ from redpaxos.redis.lock import Lock as DropIn
 from redpaxos.testing import LocalCluster
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
-from tests.readme.api import REFERENCE
+from tests.project.manual.api import REFERENCE
 
 MINUTE = timedelta(minutes=1)
 MOMENT = timedelta(milliseconds=20)

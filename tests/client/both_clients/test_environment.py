@@ -13,7 +13,7 @@ from redpaxos.client.environment import Target
 from redpaxos.config.options import read_options
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 @pytest.fixture

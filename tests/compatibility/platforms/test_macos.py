@@ -10,8 +10,8 @@ import pytest
 HERE = Path(__file__).resolve().parent
 SAMPLE = """
 import os, sys, pytest, redpaxos
-from tests.processes import family_of, has_ended
-from tests.servers import RedisServer
+from tests.helpers.processes import family_of, has_ended
+from tests.helpers.servers import RedisServer
 
 @pytest.mark.needs("Linux")
 def test_skipped():
@@ -39,7 +39,7 @@ def test_a_durable_node_restarts(tmp_path):
 @pytest.mark.needs("Linux", "ps")
 def test_servers_and_durable_nodes_run_and_what_needs_linux_is_skipped_by_name(tmp_path):
     (tmp_path / "test_sample.py").write_text(SAMPLE)
-    path = os.pathsep.join(map(str, (HERE / "macos", HERE.parents[1])))
+    path = os.pathsep.join(map(str, (HERE / "macos", HERE.parents[2])))
     environment = os.environ | {"PYTHONPATH": path, "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     command = [sys.executable, "-m", "pytest", "-ra", "-p", "tests.conftest", f"--basetemp={tmp_path.name}"]
     run = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)

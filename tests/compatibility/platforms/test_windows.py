@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 
 from redpaxos.testing import LocalCluster
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.slow, pytest.mark.needs("Linux")]
 
 HERE = Path(__file__).resolve().parent
-EXAMPLES = HERE.parents[1] / "examples"
+EXAMPLES = HERE.parents[2] / "examples"
 CLIENTS = """
 import asyncio, redpaxos, redpaxos.asyncio
 

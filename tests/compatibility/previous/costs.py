@@ -8,7 +8,7 @@ import tempfile
 from pathlib import Path
 
 from tests.compatibility.previous.release import HERE, CompatibilityError
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 Costs = dict[str, float]
 

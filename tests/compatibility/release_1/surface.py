@@ -1,6 +1,7 @@
 """The public API of redpaxos: modules, names, arguments and command-line options.
 
-`python -m tests.release_1.surface` prints it in the format of surface.json, which holds the API of release 1.
+`python -m tests.compatibility.release_1.surface` prints it in the format of surface.json, which holds the API of
+release 1.
 """
 
 import importlib

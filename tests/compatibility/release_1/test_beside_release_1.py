@@ -5,10 +5,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cluster import MEMBERS, Cluster
-from tests.releases import Release
-from tests.servers import RedisServer
-from tests.stores import unpack
+from tests.helpers.cluster import MEMBERS, Cluster
+from tests.helpers.releases import Release
+from tests.helpers.servers import RedisServer
+from tests.helpers.stores import unpack
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -13,8 +13,8 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.cli import cli
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.open import open_transport
-from tests.release_1.surface import missing, surface
-from tests.servers import RedisServer
+from tests.compatibility.release_1.surface import missing, surface
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.server
 

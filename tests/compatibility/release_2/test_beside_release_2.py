@@ -2,8 +2,8 @@
 
 import pytest
 
-from tests.cli.member_changes import WAITS, await_voters, loaded, lose_disk, refusal, run
-from tests.integration.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.member_changes import WAITS, await_voters, loaded, lose_disk, refusal, run
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.prove, pytest.mark.timeout(300)]
 

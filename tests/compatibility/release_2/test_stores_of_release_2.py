@@ -5,8 +5,8 @@ from pathlib import Path
 import pytest
 
 from redpaxos import ForgottenError
-from tests.integration.cluster import Cluster, eventually
-from tests.stores import unpack
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.stores import unpack
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cluster import Cluster
-from tests.stores import unpack
+from tests.helpers.cluster import Cluster
+from tests.helpers.stores import unpack
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -5,7 +5,7 @@ from zoneinfo import ZoneInfo
 
 from redpaxos.machine import read
 
-OPTIONS = ("--machines", "hotel=tests.release_4.hotel:Hotel")
+OPTIONS = ("--machines", "hotel=tests.compatibility.release_4.hotel:Hotel")
 
 
 class Hotel:

@@ -7,7 +7,7 @@ from redpaxos.admin.health import Health
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.redis.lock import Lock
-from tests.integration.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

@@ -10,10 +10,10 @@ import pytest
 
 from redpaxos.admin.health import Health
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.integration.load import Load, working
-from tests.release_4.hotel import OPTIONS, Hotel
-from tests.releases import OldClientError
+from tests.compatibility.release_4.hotel import OPTIONS, Hotel
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.load import Load, working
+from tests.helpers.releases import OldClientError
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
@@ -22,7 +22,7 @@ OLD_PROXY = """
 import sys
 from datetime import datetime
 sys.path.append(root)
-from tests.release_4.hotel import Hotel
+from tests.compatibility.release_4.hotel import Hotel
 hotel = client.machine("hotel").proxy(Hotel, timeout=20)
 """
 
@@ -32,7 +32,7 @@ class OldHotel:
 
     def __init__(self, old):
         self._old = old
-        old(OLD_PROXY, root=str(Path(__file__).parents[2]))
+        old(OLD_PROXY, root=str(Path(__file__).parents[3]))
 
     def check_in(self, room, guest):
         try:
@@ -109,7 +109,7 @@ def test_proxies_of_both_releases_work_while_nodes_are_upgraded_and_one_is_downg
 
         # No node re-executes an earlier call, not even one from before finalization, so the rules may change now.
         cluster.kill(*MEMBERS)
-        cluster.start(options=("--machines", "hotel=tests.release_4.hotel:ClosedHotel"))
+        cluster.start(options=("--machines", "hotel=tests.compatibility.release_4.hotel:ClosedHotel"))
         assert [hotel.guest_list() for hotel in hotels] == [guests, guests]
         answers = [hotel.wake_call(MORNING) for hotel in hotels]
         zones = [(zone, str(moment.tzinfo)) for zone, moment in answers]

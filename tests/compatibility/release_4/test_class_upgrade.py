@@ -9,8 +9,8 @@ import pytest
 
 from redpaxos.admin.health import Health
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.release_4.ledger import Ledger, Twins, options
+from tests.compatibility.release_4.ledger import Ledger, Twins, options
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 

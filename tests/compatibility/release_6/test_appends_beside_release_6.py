@@ -7,10 +7,10 @@ import pytest
 
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.cli.member_changes import run
-from tests.integration.cluster import MEMBERS, Cluster
-from tests.integration.reply_channel import answer_to, published
-from tests.release_6.upgrade_steps import await_release, lead, restart
+from tests.compatibility.release_6.upgrade_steps import await_release, lead, restart
+from tests.helpers.cluster import MEMBERS, Cluster
+from tests.helpers.member_changes import run
+from tests.helpers.reply_channel import answer_to, published
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

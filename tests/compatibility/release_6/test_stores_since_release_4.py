@@ -3,11 +3,11 @@
 import pytest
 
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.cli.member_changes import run
-from tests.integration.cluster import Cluster, eventually
-from tests.release_4.hotel import OPTIONS, Hotel
-from tests.releases import wheel_of
-from tests.stores import unpack
+from tests.compatibility.release_4.hotel import OPTIONS, Hotel
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.member_changes import run
+from tests.helpers.releases import wheel_of
+from tests.helpers.stores import unpack
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", [4, 5, 6, 7, 8])]
 

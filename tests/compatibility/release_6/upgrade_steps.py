@@ -1,6 +1,6 @@
 """The steps of a rolling upgrade."""
 
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 def await_release(cluster, client, release):

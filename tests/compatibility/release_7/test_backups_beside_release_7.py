@@ -5,10 +5,10 @@ import sys
 
 import pytest
 
-from tests.cli.member_changes import run
-from tests.cli.retention import kept_entries, running
-from tests.integration.cluster import Cluster
-from tests.integration.reply_channel import answer_to
+from tests.helpers.cluster import Cluster
+from tests.helpers.member_changes import run
+from tests.helpers.reply_channel import answer_to
+from tests.helpers.retention import kept_entries, running
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

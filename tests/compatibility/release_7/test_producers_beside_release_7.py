@@ -5,9 +5,9 @@ import pytest
 from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.integration.cluster import MEMBERS, Cluster
-from tests.integration.producers import KEY, position, send_all
-from tests.release_6.upgrade_steps import await_release, restart
+from tests.compatibility.release_6.upgrade_steps import await_release, restart
+from tests.helpers.cluster import MEMBERS, Cluster
+from tests.helpers.producers import KEY, position, send_all
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

@@ -8,9 +8,9 @@ import pytest
 from redpaxos import RejectedError
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.integration.cluster import MEMBERS, Cluster
-from tests.integration.reply_channel import published
-from tests.release_6.upgrade_steps import await_release, lead, restart
+from tests.compatibility.release_6.upgrade_steps import await_release, lead, restart
+from tests.helpers.cluster import MEMBERS, Cluster
+from tests.helpers.reply_channel import published
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

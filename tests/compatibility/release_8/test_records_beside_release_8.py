@@ -6,7 +6,7 @@ from redpaxos import RejectedError
 from redpaxos.admin.report import read_reports
 from redpaxos.paxos.machines.kv.messages import SetQuota
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.integration.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

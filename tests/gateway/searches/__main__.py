@@ -11,8 +11,8 @@ from tests.gateway.gateways import ThreadGateway
 from tests.gateway.searches.comparison import Comparison, DifferenceError
 from tests.gateway.searches.histories import run_under_kills
 from tests.gateway.searches.streams import check_stream
-from tests.parts import Ended, parse_arguments, spans, work_off
-from tests.servers import RedisServer
+from tests.helpers.parts import Ended, parse_arguments, spans, work_off
+from tests.helpers.servers import RedisServer
 
 
 def compare_commands(seed: int, first: int, end: int) -> Ended:

@@ -20,8 +20,8 @@ from redpaxos.simulation.linearizability.models import KeyValueModel
 from redpaxos.simulation.linearizability.models.sum import Sum
 from tests.gateway.gateways import ProcessGateway, RawClient, encoded
 from tests.gateway.searches.differences import decoded
-from tests.integration.cluster import Cluster, eventually
-from tests.servers import RedisServer, free_port
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.servers import RedisServer, free_port
 
 FAULTS = ("leader", "port", "calculator", "redis", "outage")
 """What is killed. In an outage, Redis stays away until a gateway has given up on a command."""

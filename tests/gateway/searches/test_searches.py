@@ -1,4 +1,4 @@
-"""A short run of each search. tests/mutations/catalogue/gateway.py has mutants that they find."""
+"""A short run of each search. tests/verification/mutations/catalogue/gateway.py has mutants that they find."""
 
 import pytest
 
@@ -6,7 +6,7 @@ from redpaxos.gateway.commands import ARITIES
 from tests.gateway.searches.comparison import Comparison
 from tests.gateway.searches.histories import FAULTS, Crowd, run_under_kills
 from tests.gateway.searches.streams import check_stream
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 # A mutant's test run has a shorter timeout, which is too short on a busy machine.
 pytestmark = pytest.mark.timeout(300)

@@ -11,8 +11,8 @@ from django.core.management import call_command
 from django.db import transaction
 from django.utils import timezone
 
-from tests.jobs.shop.batches import batch_of
-from tests.jobs.shop.ledger import Ledger, record
+from tests.helpers.shop.batches import batch_of
+from tests.helpers.shop.ledger import Ledger, record
 
 django.setup()
 from django_celery_beat.models import ClockedSchedule, CrontabSchedule, IntervalSchedule, PeriodicTask  # noqa: E402

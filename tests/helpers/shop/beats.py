@@ -13,8 +13,8 @@ from random import Random
 from celery import Celery, signals
 from celery.schedules import schedule
 
-from tests.jobs.shop.batches import batch_of
-from tests.jobs.shop.ledger import Ledger, record
+from tests.helpers.shop.batches import batch_of
+from tests.helpers.shop.ledger import Ledger, record
 
 
 class Broken(schedule):

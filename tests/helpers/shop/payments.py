@@ -8,7 +8,7 @@ from celery import Celery, signals
 from redpaxos.celery import OnceTask
 from redpaxos.errors import LockLostError, NotDoneError
 from redpaxos.once import current_token, once
-from tests.jobs.shop.ledger import Ledger, record
+from tests.helpers.shop.ledger import Ledger, record
 
 TTL_SECONDS = 1
 

@@ -15,7 +15,7 @@ from apscheduler.schedulers.background import BackgroundScheduler
 
 from redpaxos.apscheduler import JobStore
 from redpaxos.apscheduler.timetable import Timetable
-from tests.jobs.shop.ledger import Ledger, record
+from tests.helpers.shop.ledger import Ledger, record
 
 WORKER_COUNT = 10
 STEP_MILLISECONDS = 250

@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.errors import RejectedError
 from redpaxos.kv import GetTtl, KeepTtl, Put
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 def test_the_ttl_of_a_key_keeps_running_through_writes_that_preserve_it(cluster):

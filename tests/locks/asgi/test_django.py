@@ -15,7 +15,7 @@ import redpaxos
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.cluster import DEADLINE_SECONDS, eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

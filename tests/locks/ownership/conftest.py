@@ -8,7 +8,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.integration.cluster import Cluster
+from tests.helpers.cluster import Cluster
 
 
 @pytest.fixture(scope="module")

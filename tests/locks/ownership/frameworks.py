@@ -15,9 +15,9 @@ from greenlet import greenlet
 
 from redpaxos.locks import Event
 from redpaxos.rpc.futures import Bell
-from tests.integration.cluster import eventually
-from tests.lock_ownership import ways
-from tests.lock_ownership.things import Leader, Once, Party, done, finish, pause, step
+from tests.helpers.cluster import eventually
+from tests.locks.ownership import ways
+from tests.locks.ownership.things import Leader, Once, Party, done, finish, pause, step
 
 _DEADLINE_SECONDS = 20
 

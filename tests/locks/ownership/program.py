@@ -1,4 +1,4 @@
-"""`python -m tests.lock_ownership.program WAY URL`: the scenarios of the test matrix that need a process.
+"""`python -m tests.locks.ownership.program WAY URL`: the scenarios of the test matrix that need a process.
 
 One process holds all resources at the same time.
 
@@ -17,7 +17,7 @@ from contextlib import suppress
 from functools import partial
 
 import redpaxos
-from tests.lock_ownership.things import ERRORS, LONG_SECONDS, ROWS, Leader, Row, finish, pause, run, step
+from tests.locks.ownership.things import ERRORS, LONG_SECONDS, ROWS, Leader, Row, finish, pause, run, step
 
 SHORT_SECONDS = 1.5
 _paused = []

@@ -10,7 +10,7 @@ import redpaxos
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.node import Node, NodeConfig
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 pytestmark = [pytest.mark.prove, pytest.mark.server, pytest.mark.processes]
 

@@ -11,9 +11,9 @@ from random import Random
 
 import pytest
 
-from tests.lock_ownership import ways
-from tests.lock_ownership.things import ROWS, Tokens
-from tests.lock_ownership.ways import PRODUCT, Cell
+from tests.locks.ownership import ways
+from tests.locks.ownership.things import ROWS, Tokens
+from tests.locks.ownership.ways import PRODUCT, Cell
 
 # The timer's signal is needed here, so a thread keeps the time limit.
 pytestmark = [pytest.mark.prove, pytest.mark.server, pytest.mark.processes, pytest.mark.timeout(300, method="thread")]

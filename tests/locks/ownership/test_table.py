@@ -13,11 +13,11 @@ from functools import cache
 
 import pytest
 
-from tests.integration.cluster import eventually
-from tests.lock_ownership import frameworks, program, ways
-from tests.lock_ownership.things import ROWS, Party, Tokens
-from tests.lock_ownership.ways import Cell
-from tests.processes import states_of
+from tests.helpers.cluster import eventually
+from tests.helpers.processes import states_of
+from tests.locks.ownership import frameworks, program, ways
+from tests.locks.ownership.things import ROWS, Party, Tokens
+from tests.locks.ownership.ways import Cell
 
 # The rows to which each scenario applies.
 WAYS = {

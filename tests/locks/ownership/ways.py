@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 import redpaxos
 from redpaxos.client import Client, thread_of
-from tests.integration.cluster import eventually
-from tests.lock_ownership.things import ERRORS, Thing, Tokens, finish, on_a_thread, run, step
+from tests.helpers.cluster import eventually
+from tests.locks.ownership.things import ERRORS, Thing, Tokens, finish, on_a_thread, run, step
 
 _DEADLINE_SECONDS = 20
 PRODUCT = str(Path(redpaxos.__file__).parent)

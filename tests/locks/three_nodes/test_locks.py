@@ -16,10 +16,10 @@ import pytest
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import LockLostError, NotDoneError, RejectedError
 from redpaxos.kv import Put
-from tests.integration.cluster import Cluster, eventually
-from tests.integration.group import Group
-from tests.integration.load import working
-from tests.servers import freeze
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.group import Group
+from tests.helpers.load import working
+from tests.helpers.servers import freeze
 
 Clients = tuple[Client, Client]
 

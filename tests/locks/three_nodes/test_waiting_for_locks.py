@@ -12,8 +12,8 @@ import redpaxos.asyncio
 from redpaxos.client import thread_of
 from redpaxos.paxos.messages.wire import Call, WireMessage
 from redpaxos.rpc.futures import Reply
-from tests.integration.cluster import eventually
-from tests.integration.group import Group
+from tests.helpers.cluster import eventually
+from tests.helpers.group import Group
 
 
 @pytest.mark.slow

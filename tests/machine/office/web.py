@@ -1,4 +1,4 @@
-"""A FastAPI application with a node inside: `python -m tests.jobs.office.web NODE VERSION DATA_DIRECTORY`.
+"""A FastAPI application with a node inside: `python -m tests.machine.office.web NODE VERSION DATA_DIRECTORY`.
 
 Each answer has the `outcome` of the call, and its `result` or the text of its error.
 """
@@ -14,7 +14,7 @@ from fastapi import FastAPI
 from fastapi.responses import JSONResponse
 
 import redpaxos.asyncio
-from tests.jobs.shop.ledger import record
+from tests.helpers.shop.ledger import record
 
 NODE, VERSION, DATA_DIRECTORY = sys.argv[1:]
 

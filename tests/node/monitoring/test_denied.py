@@ -2,10 +2,10 @@
 
 import pytest
 
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.monitoring.nodes import ask
-from tests.monitoring.readiness import HTTP, await_ready, run
-from tests.servers import RedisServer
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.monitored_nodes import ask
+from tests.helpers.readiness import HTTP, await_ready, run
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 

@@ -8,10 +8,10 @@ from click.testing import CliRunner
 
 from redpaxos.admin.health import Health
 from redpaxos.cli import cli
-from tests.integration.cluster import Cluster, eventually
-from tests.monitoring.nodes import ask, logged, metric
-from tests.monitoring.reports import answers
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.monitored_nodes import ask, logged, metric
+from tests.helpers.reports import answers
+from tests.helpers.servers import RedisServer
 
 
 @pytest.fixture

@@ -9,9 +9,9 @@ import pytest
 from click.testing import CliRunner
 
 from redpaxos.cli import cli
-from tests.integration.cluster import Cluster, eventually
-from tests.monitoring.nodes import ask, logged
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.monitored_nodes import ask, logged
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.needs("strace", "mount namespaces")]
 

@@ -11,9 +11,9 @@ from redpaxos.node.monitor import Monitor
 from redpaxos.node.server import MonitorServer
 from redpaxos.paxos.machines.kv.messages import Restore
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.monitoring.nodes import ask
-from tests.monitoring.readiness import HTTP, await_ready, run
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.monitored_nodes import ask
+from tests.helpers.readiness import HTTP, await_ready, run
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 

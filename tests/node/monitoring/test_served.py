@@ -14,12 +14,12 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from redpaxos.admin.report import Report
 from redpaxos.node.metrics import METRICS
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.monitoring.nodes import address_of, ask, logged
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.monitored_nodes import address_of, ask, logged
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 MANUAL = "".join((ROOT / "docs" / page).read_text() for page in ("monitoring.md", "reference.md"))
 
 

@@ -9,7 +9,7 @@ from redpaxos.admin.health import Health
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
 
 @pytest.mark.server

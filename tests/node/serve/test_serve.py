@@ -13,9 +13,9 @@ from urllib.request import urlopen
 import pytest
 
 import redpaxos
-from tests.integration.cluster import eventually
-from tests.processes import states_of
-from tests.servers import free_port
+from tests.helpers.cluster import eventually
+from tests.helpers.processes import states_of
+from tests.helpers.servers import free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
@@ -332,7 +332,7 @@ def test_closed_standard_streams_become_no_socket_and_no_store(run, program):
 
 
 def test_systemd_restarts_a_node_whose_port_was_in_use(start_node):
-    unit = (Path(__file__).parents[2] / "docs/deploy/redpaxos@.service").read_text()
+    unit = (Path(__file__).parents[3] / "docs/deploy/redpaxos@.service").read_text()
     with socket.create_server(("127.0.0.1", 0)) as taken:
         node = start_node("n1", "--http", f"127.0.0.1:{taken.getsockname()[1]}")
         assert (node.await_end(), "cannot listen" in node.last_line) == (2, True)

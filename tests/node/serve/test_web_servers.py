@@ -16,9 +16,9 @@ from typing import NamedTuple
 import pytest
 
 import redpaxos
-from tests.integration.cluster import eventually
-from tests.needs import find_uwsgi
-from tests.servers import free_port
+from tests.helpers.cluster import eventually
+from tests.helpers.needs import find_uwsgi
+from tests.helpers.servers import free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 

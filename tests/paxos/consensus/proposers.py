@@ -6,7 +6,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import StartCampaign
 from redpaxos.paxos.messages.wire import Promise, Vote
 from redpaxos.paxos.settings import Settings
-from tests.unit.node_context import FIRST, context, empty_store
+from tests.helpers.node_context import FIRST, context, empty_store
 
 
 def leading(*found: Vote, time=None, **settings: int) -> LogProposer:

@@ -25,7 +25,7 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.storage.records import KnownChosen, Promised, Voted
 from redpaxos.paxos.values import value_digest
-from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store, end_cycle, keep
+from tests.helpers.node_context import COMPETING_BALLOT, FIRST, empty_store, end_cycle, keep
 
 SECOND = Ballot(2, "p1")
 VALUES = [b"", b"null", b"0", b"false", b'""', b"\xff\x00", b"x" * 1_000_000]

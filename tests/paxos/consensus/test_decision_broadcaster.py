@@ -10,7 +10,7 @@ from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Executed, Expired, SlotsAwaited
 from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.values import SLOW_VALUE_BYTES, Command, Entry
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, SETTINGS, batch, context
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, SETTINGS, batch, context
 
 SECOND = Ballot(2, "p1")
 WAIT = Effects(timers=(StartTimer(BROADCAST, SETTINGS.commit_linger_seconds),))

@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.local import Chosen, Elected, Expired, FindDecision
 from redpaxos.paxos.messages.wire import Accept, Nack, Prepare, Promise
 from redpaxos.paxos.quorum import Quorum, flexible, majority
 from redpaxos.paxos.storage.records import RoundUsed
-from tests.unit.node_context import BLUE, RED, SETTINGS, batch, empty_store
+from tests.helpers.node_context import BLUE, RED, SETTINGS, batch, empty_store
 
 GROUP = decree_group("colour")
 MEMBERS = ("n2", "n1", "n3")

@@ -14,7 +14,7 @@ from redpaxos.paxos.messages.local import Chosen, Expired, Proposed
 from redpaxos.paxos.messages.wire import Accepted, AskChosen, ChosenPage, Decided, Vote, VotesPage
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import value_digest
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, context, empty_store
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, context, empty_store
 
 VALUE = batch(BLUE)
 OTHER = batch()

@@ -9,7 +9,7 @@ from redpaxos.paxos.messages.replicas import SnapshotPage
 from redpaxos.paxos.messages.wire import Accepted, AskChosen, AskVotes, ChosenPage, Decided, Heartbeat, Vote, VotesPage
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Truncated
-from tests.unit.node_context import BLUE, FIRST, SETTINGS, batch, context, empty_store
+from tests.helpers.node_context import BLUE, FIRST, SETTINGS, batch, context, empty_store
 
 VALUE = batch(BLUE)
 WAIT = Effects(timers=(StartTimer(CATCH_UP, SETTINGS.fetch_backoff_seconds, SETTINGS.fetch_backoff_seconds),))

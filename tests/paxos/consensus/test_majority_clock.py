@@ -8,7 +8,7 @@ from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.messages.local import HEARTBEAT, Expired
 from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
 from redpaxos.paxos.releases import STREAM_RELEASE
-from tests.unit.node_context import FIRST, MEMBERS, context
+from tests.helpers.node_context import FIRST, MEMBERS, context
 
 START = 1_800_000_000_000
 YEAR = 365 * 86_400_000

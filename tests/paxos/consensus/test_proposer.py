@@ -30,7 +30,7 @@ from redpaxos.paxos.messages.wire import Accept, Nack, Prepare, Promise, Vote
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, RoundUsed
 from redpaxos.paxos.values import Command
-from tests.unit.node_context import (
+from tests.helpers.node_context import (
     BLUE,
     COMPETING_BALLOT,
     FIRST,

@@ -27,7 +27,7 @@ from redpaxos.paxos.messages.wire import Accept, Nack, Prepare, Promise, Vote
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import RoundUsed
 from redpaxos.paxos.values import Command
-from tests.unit.node_context import BLUE, FIRST, RED, SETTINGS, batch, context, empty_store, started
+from tests.helpers.node_context import BLUE, FIRST, RED, SETTINGS, batch, context, empty_store, started
 
 GROUP = decree_group("colour")
 HIGH = Ballot(7, "p2")

@@ -23,8 +23,8 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.wire import Accept, Promise, Vote
 from redpaxos.paxos.values import Action, Command, DigestRequest, Operations
-from tests.unit.consensus.proposers import leading
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, context, empty_store
+from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, context, empty_store
+from tests.paxos.consensus.proposers import leading
 
 RETRYING = StartTimer(RETRY, SETTINGS.retry_seconds)
 

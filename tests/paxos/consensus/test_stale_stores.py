@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.wire import Heartbeat, Prepare, Probe
 from redpaxos.paxos.role_group import RoleGroup
-from tests.unit.node_context import context, empty_store
+from tests.helpers.node_context import context, empty_store
 
 ANSWERING = ("a1", "a2")
 """The acceptors that respond. A third one is frozen, and a proposal to it is still in flight."""

@@ -10,7 +10,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.messages.wire import Accept, AskChosen, Prepare
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, context, empty_store, end_cycle
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, context, empty_store, end_cycle
 
 ON_DISKS = SnapshotSaved(3, 2, 2)
 

@@ -8,7 +8,7 @@ from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, sen
 from redpaxos.paxos.messages.local import Deposed, Expired, Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted
 from redpaxos.paxos.settings import Settings
-from tests.unit.node_context import MEMBERS, SETTINGS, context, started
+from tests.helpers.node_context import MEMBERS, SETTINGS, context, started
 
 BALLOT = Ballot(1, "a1")
 FIVE = ("a1", "a2", "a3", "a4", "a5")

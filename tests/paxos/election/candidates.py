@@ -5,7 +5,7 @@ from redpaxos.paxos.effects import NOTHING, StartTimer
 from redpaxos.paxos.election.candidate import ELECTION, Candidate
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
-from tests.unit.node_context import SETTINGS, context
+from tests.helpers.node_context import SETTINGS, context
 
 ELECTION_TIMER = StartTimer(ELECTION, SETTINGS.election_timeout_seconds, SETTINGS.election_jitter_seconds)
 LEADER = Ballot(3, "p2")

@@ -14,10 +14,10 @@ from redpaxos.paxos.messages.leadership import AskReady, Ready
 from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired, JobDone
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.values import ClassChange
-from tests.unit.classes.classes import Host
-from tests.unit.election.transfers import LEADER, READY, probe_of, reply
-from tests.unit.node_context import FIRST, context, empty_store
-from tests.unit.requests.class_node import Node, Sum, Texts, add
+from tests.classes.classes import Host
+from tests.helpers.node_context import FIRST, context, empty_store
+from tests.paxos.election.transfers import LEADER, READY, probe_of, reply
+from tests.paxos.requests.class_node import Node, Sum, Texts, add
 
 Missing = missing_class("it is not installed")
 

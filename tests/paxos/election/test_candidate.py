@@ -38,7 +38,8 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.wire import Accepted, Decided, Echo, Heartbeat, Probe, ProbeReply
 from redpaxos.paxos.settings import Settings
-from tests.unit.election.candidates import (
+from tests.helpers.node_context import FIRST, SETTINGS, batch, context, started
+from tests.paxos.election.candidates import (
     ELECTION_TIMER,
     FIRST_NUMBER,
     LEADER,
@@ -48,7 +49,6 @@ from tests.unit.election.candidates import (
     new_candidate,
     pre_voting,
 )
-from tests.unit.node_context import FIRST, SETTINGS, batch, context, started
 
 BEATS_PER_CHECK = 3
 RESIGNING = sending(EVERYONE, Resigned(FIRST)) + sending_local(StepDown())

@@ -11,7 +11,7 @@ import pytest
 from redpaxos.paxos.election.candidate import Candidate
 from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired
 from redpaxos.paxos.messages.wire import Echo, Heartbeat
-from tests.unit.node_context import FIRST, MEMBERS, context
+from tests.helpers.node_context import FIRST, MEMBERS, context
 
 
 def wanted_echoes(delay_of, *, release=5, count=12):

@@ -6,7 +6,7 @@ from redpaxos.paxos.election.candidate import ELECTION
 from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT, Follower
 from redpaxos.paxos.messages.local import Begin, Expired, Following
 from redpaxos.paxos.messages.wire import Heartbeat, Probe
-from tests.unit.node_context import FIRST, SETTINGS, context
+from tests.helpers.node_context import FIRST, SETTINGS, context
 
 LEADER = Ballot(3, "p2")
 TIMEOUT = StartTimer(LEADER_TIMEOUT, SETTINGS.election_timeout_seconds)

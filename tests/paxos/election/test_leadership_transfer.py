@@ -45,7 +45,7 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.wire import LeadershipTransferred, OutcomeKind, Promise, TransferLeadership
 from redpaxos.paxos.settings import Settings
-from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store
+from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context, empty_store
 
 SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, request_timeout_seconds=0.3)
 TICK = StartTimer(LEADERSHIP_TRANSFER, 0.05)

@@ -5,7 +5,8 @@ from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, Effects, Send, 
 from redpaxos.paxos.election.candidate import ELECTION, Candidate
 from redpaxos.paxos.messages.local import Elected, Expired, Following, StartCampaign
 from redpaxos.paxos.messages.wire import Decided, Heartbeat, Probe, ProbeReply
-from tests.unit.election.candidates import (
+from tests.helpers.node_context import FIRST, context
+from tests.paxos.election.candidates import (
     ELECTION_TIMER,
     FIRST_NUMBER,
     LEADER,
@@ -14,7 +15,6 @@ from tests.unit.election.candidates import (
     new_candidate,
     pre_voting,
 )
-from tests.unit.node_context import FIRST, context
 
 
 def test_a_candidate_that_is_outranked_skips_one_election_only() -> None:

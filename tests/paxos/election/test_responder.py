@@ -13,7 +13,7 @@ from redpaxos.paxos.messages.leadership import Resigned
 from redpaxos.paxos.messages.local import Expired
 from redpaxos.paxos.messages.wire import Accept, Echo, Heartbeat, Prepare, Probe, ProbeReply
 from redpaxos.paxos.storage.records import KnownChosen
-from tests.unit.node_context import FIRST, SETTINGS, context, empty_store, started
+from tests.helpers.node_context import FIRST, SETTINGS, context, empty_store, started
 
 LEADER = Ballot(3, "p2")
 

@@ -12,8 +12,8 @@ from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
 from redpaxos.paxos.messages.local import Chosen, PrepareToStop, TakeLeadership
 from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
 from redpaxos.paxos.settings import Settings
-from tests.unit.election.transfers import LEADER, READY, probe_of, reply
-from tests.unit.node_context import FIRST, context
+from tests.helpers.node_context import FIRST, context
+from tests.paxos.election.transfers import LEADER, READY, probe_of, reply
 
 
 def test_it_is_ready_when_a_quorum_answers_it() -> None:

@@ -18,9 +18,9 @@ from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.values import Batch, OpenSession, Operations, Upgrade
-from tests.unit.classes.classes import Host
-from tests.unit.classes.shop import Shop, run
-from tests.unit.node_context import FIRST, Unsaved, empty_store
+from tests.classes.classes import Host
+from tests.classes.shop import Shop, run
+from tests.helpers.node_context import FIRST, Unsaved, empty_store
 
 MACHINES = ((KEY_VALUE, KeyValue), ("shop", Shop), ("store", KeyValue))
 

@@ -9,7 +9,7 @@ from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.machines.port import LARGE_BYTES, RAISED_RELEASE, batch_executor, watched
 from redpaxos.paxos.machines.raised import is_fault_of_node
-from tests.unit.classes.deploys import Deploy
+from tests.classes.deploys import Deploy
 
 
 def test_waiters_for_the_same_function_are_dismissed_separately():

@@ -9,7 +9,7 @@ from redpaxos.paxos.membership.peers import EnvelopeRejectedError
 from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import Accepted
-from tests.unit.node_context import FIRST, MEMBERS
+from tests.helpers.node_context import FIRST, MEMBERS
 
 FOUNDERS = first_members(MEMBERS)
 LATER = FOUNDERS.joined("a4", "store-of-a4", 1)

@@ -35,7 +35,7 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.quorum import Quorum, flexible, majority
 from redpaxos.paxos.storage.records import PeerStore, Promised
-from tests.unit.node_context import FIRST, SETTINGS, context, keep, started
+from tests.helpers.node_context import FIRST, SETTINGS, context, keep, started
 
 STORE = "store-1"
 

@@ -8,7 +8,7 @@ from redpaxos.paxos.messages.local import MembersDecided
 from redpaxos.paxos.messages.wire import Decided, OutcomeKind, Submit
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Command
-from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store
+from tests.helpers.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store
 
 FOUNDERS = first_members(MEMBERS)
 TWO = FOUNDERS.without("a3", 1)

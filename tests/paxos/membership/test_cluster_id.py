@@ -33,9 +33,9 @@ from redpaxos.paxos.storage.cluster_id import (
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import PeerStore, Voted
 from redpaxos.paxos.values import Command, Upgrade
-from tests.unit.membership.peer_checks import LATER, REJECTS_A1, VOTE, answer, check
-from tests.unit.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep
-from tests.unit.replica.upgrade_leader import ASKS, Leader
+from tests.helpers.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store, keep
+from tests.paxos.membership.peer_checks import LATER, REJECTS_A1, VOTE, answer, check
+from tests.paxos.replica.upgrade_leader import ASKS, Leader
 
 OURS, THEIRS = "0123456789abcdef", "fedcba9876543210"
 NEW = dict.fromkeys(MEMBERS, 4)

@@ -8,7 +8,7 @@ from redpaxos.paxos.members import encode_members, first_members
 from redpaxos.paxos.membership.eligibility import objection_to_correction, objection_to_stores, objection_to_voting
 from redpaxos.paxos.membership.facts import ADMITTED, StoreFacts
 from redpaxos.paxos.storage.records import PeerStore, Promised
-from tests.unit.node_context import FIRST, MEMBERS
+from tests.helpers.node_context import FIRST, MEMBERS
 
 FOUNDERS = first_members(MEMBERS)
 RETURNED = FOUNDERS.joined("a1", "own", 1, lost="a1")

@@ -23,8 +23,8 @@ from redpaxos.paxos.messages.rollback_detection import Marks
 from redpaxos.paxos.messages.wire import AskReport, Prepare
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import PeerStore
-from tests.unit.membership.peer_checks import FOUNDERS, LATER, REJECTS_A1, VOTE, answer, check
-from tests.unit.node_context import FIRST, SETTINGS, context
+from tests.helpers.node_context import FIRST, SETTINGS, context
+from tests.paxos.membership.peer_checks import FOUNDERS, LATER, REJECTS_A1, VOTE, answer, check
 
 
 def peers_of_a1(*, is_admitted=True, **more):

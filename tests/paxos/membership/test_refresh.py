@@ -13,7 +13,7 @@ from redpaxos.paxos.messages.local import Begin, Expired, Refreshed
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, StatePage
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.storage.records import PeerStore, Promised, Truncated
-from tests.unit.node_context import context, empty_store, keep
+from tests.helpers.node_context import context, empty_store, keep
 
 FOUR = first_members(("a1", "a2", "a3", "a4", "a5")).without("a5", 1)
 START, BALLOT = AskState("", 0), Ballot(1, "p1")

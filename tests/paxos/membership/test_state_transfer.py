@@ -19,7 +19,7 @@ from redpaxos.paxos.messages.membership import AskState, GroupState, Members, St
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskVotes, Prepare, Promise, Vote, VotesPage, WireMessage
 from redpaxos.paxos.storage.records import KnownChosen, PeerStore, Promised, Record, Truncated, Voted
-from tests.unit.node_context import SETTINGS, context, empty_store, keep, started
+from tests.helpers.node_context import SETTINGS, context, empty_store, keep, started
 
 MEMBERS = first_members(("a1", "a2", "a3")).joined("a4", "store-1", 1, lost="a3")
 LOW, HIGH = Ballot(1, "p1"), Ballot(2, "p2")

@@ -10,7 +10,7 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.codec import FRAME_BYTES, LATEST_WIRE_VERSION, WIRE_VERSION, Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import Accept, AskChosen, AskReport, Prepare
-from tests.unit.node_context import FIRST
+from tests.helpers.node_context import FIRST
 
 SECRET = b"open sesame"
 MESSAGES = (GroupMessage(LOG, Prepare(FIRST, 0)), GroupMessage(decree_group("colour"), AskReport()))

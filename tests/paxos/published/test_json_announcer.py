@@ -6,7 +6,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Elected, Executed
 from redpaxos.paxos.published.announcements import JsonAnnouncer, chosen
 from redpaxos.paxos.values import Entry
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST
 
 ENTRIES = (Entry(1, 0, FIRST, BLUE.id, BLUE.value), Entry(2, 0, FIRST, "", b"null"))
 

@@ -21,7 +21,7 @@ from redpaxos.paxos.published.parsing import check_decree, check_id, check_machi
 from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
-from tests.unit.node_context import BLUE
+from tests.helpers.node_context import BLUE
 
 ODD_VALUES = [
     "null", "false", "0", "-0", '""', "[]", "{}", "1.0", "1E400", "-1e-400", "123456789012345678901234567890",

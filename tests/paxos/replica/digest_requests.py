@@ -3,7 +3,7 @@
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.local import Executed
 from redpaxos.paxos.values import Entry
-from tests.unit.node_context import FIRST, SETTINGS
+from tests.helpers.node_context import FIRST, SETTINGS
 
 ENTRY = Entry(1, 0, FIRST, "", b"1")
 PERIOD = round(SETTINGS.audit_seconds * 1000)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Iterable, Iterator
 
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.values import Action, Batch, OpenSession, Operations
-from tests.unit.node_context import FIRST
+from tests.helpers.node_context import FIRST
 
 OPEN = OpenSession("c", 7, 1000)
 

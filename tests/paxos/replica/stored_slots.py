@@ -3,7 +3,7 @@
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.backups import ExecuteVotes, SavedVote
-from tests.unit.node_context import FIRST
+from tests.helpers.node_context import FIRST
 
 
 def rows(node):

@@ -21,8 +21,8 @@ from redpaxos.paxos.messages.wire import Result, ResultKind, Results
 from redpaxos.paxos.replica.consistency_check import ASK_FOR_CHECK, CONSISTENCY_CHECK, ConsistencyCheck
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import DigestRequest, MajorityDigest
-from tests.unit.node_context import FIRST, MEMBERS, SETTINGS, context
-from tests.unit.replica.digest_requests import PERIOD, digest_requested, executed
+from tests.helpers.node_context import FIRST, MEMBERS, SETTINGS, context
+from tests.paxos.replica.digest_requests import PERIOD, digest_requested, executed
 
 RAISED = Result(1, 1, ResultKind.REJECTED, (b"raised",))
 REQUEST = Propose((DigestRequest(),))

@@ -13,8 +13,8 @@ from redpaxos.paxos.messages.replicas import StateDigest
 from redpaxos.paxos.replica.consistency_check import CONSISTENCY_CHECK, ConsistencyCheck
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import Batch, DigestRequest, MajorityDigest, OpenSession, Operations
-from tests.unit.node_context import FIRST, context
-from tests.unit.replica.digest_requests import PERIOD
+from tests.helpers.node_context import FIRST, context
+from tests.paxos.replica.digest_requests import PERIOD
 
 REQUEST = Propose((DigestRequest(),))
 

@@ -21,8 +21,8 @@ from redpaxos.paxos.replica.replica import FREE
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.replica.truncation import OBSOLETE
 from redpaxos.paxos.values import CloseSession, Compact, OpenSession, Operations, Upgrade
-from tests.unit.node_context import end_cycle
-from tests.unit.requests.retention_node import Node
+from tests.helpers.node_context import end_cycle
+from tests.paxos.requests.retention_node import Node
 
 VALUE = bytes(4000)
 KEYS = [f"key/{number:02}" for number in range(40)]

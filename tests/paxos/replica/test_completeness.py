@@ -7,7 +7,7 @@ from redpaxos.paxos.messages.replicas import SnapshotPage, SnapshotSaved
 from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
 from redpaxos.paxos.replica.completeness import Completeness
 from redpaxos.paxos.storage.records import Truncated
-from tests.unit.node_context import FIRST, empty_store
+from tests.helpers.node_context import FIRST, empty_store
 
 
 @pytest.mark.parametrize(

@@ -14,8 +14,8 @@ from redpaxos.paxos.replica.consistency_check import CONSISTENCY_CHECK, Consiste
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.values import DigestRequest, MajorityDigest
-from tests.unit.node_context import FIRST, SETTINGS, context
-from tests.unit.replica.digest_requests import PERIOD, digest_requested, executed
+from tests.helpers.node_context import FIRST, SETTINGS, context
+from tests.paxos.replica.digest_requests import PERIOD, digest_requested, executed
 
 STARTED = StartTimer(CONSISTENCY_CHECK, SETTINGS.audit_seconds)
 

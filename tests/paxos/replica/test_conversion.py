@@ -15,8 +15,8 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotTransfer
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Batch, ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
-from tests.unit.classes.classes import Host
-from tests.unit.node_context import FIRST, context, empty_store, end_cycle
+from tests.classes.classes import Host
+from tests.helpers.node_context import FIRST, context, empty_store, end_cycle
 
 NO_CALL = Operations(0, 0, 0, "sum", ())
 

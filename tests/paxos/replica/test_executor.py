@@ -19,8 +19,8 @@ from redpaxos.paxos.values import (
     OpenSession,
     Operations,
 )
-from tests.unit.node_context import COMPETING_BALLOT, FIRST
-from tests.unit.replica.execution import OPEN, Echoes, Newer, batch, done, operation, run
+from tests.helpers.node_context import COMPETING_BALLOT, FIRST
+from tests.paxos.replica.execution import OPEN, Echoes, Newer, batch, done, operation, run
 
 
 def opened() -> tuple[Executor, Echoes]:

@@ -10,7 +10,7 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Begin, Chosen, Expired
 from redpaxos.paxos.replica.replica import FREE, Replica
 from redpaxos.paxos.values import Action, CloseSession, OpenSession, Operations
-from tests.unit.node_context import FIRST, empty_store, end_cycle
+from tests.helpers.node_context import FIRST, empty_store, end_cycle
 
 DELETE = Delete("k", prefix=True)
 REMOVALS: dict[str, Action] = {

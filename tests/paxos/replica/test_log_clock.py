@@ -7,8 +7,8 @@ from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.messages.local import Executed, Propose, StartCampaign
 from redpaxos.paxos.messages.wire import Accept, Nack, Promise
-from tests.unit.consensus.proposers import leading
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST
+from tests.paxos.consensus.proposers import leading
 
 AGAIN = Ballot(2, "p1")
 TIME = CycleTime()

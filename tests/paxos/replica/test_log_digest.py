@@ -17,7 +17,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Command, DigestRequest, MajorityDigest, OpenSession, Operations, Trim, Upgrade
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, context, empty_store, end_cycle, keep
+from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, context, empty_store, end_cycle, keep
 
 UPGRADE = Upgrade(CHECKSUM_RELEASE)
 

@@ -23,9 +23,9 @@ from redpaxos.paxos.replica.purge import PURGE, Purge
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.tombstones import is_compacted, revisions_in
 from redpaxos.paxos.values import Append, Command, Trim, Upgrade
-from tests.unit.node_context import FIRST
-from tests.unit.replica.stored_slots import rows
-from tests.unit.requests.retention_node import Node, command, leading
+from tests.helpers.node_context import FIRST
+from tests.paxos.replica.stored_slots import rows
+from tests.paxos.requests.retention_node import Node, command, leading
 
 PLAIN = Command("", b'"secret"')
 VALUES = tuple(b'"secret %d"' % number for number in range(1000))

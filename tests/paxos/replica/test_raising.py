@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.sessions import raised_in
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, Upgrade
-from tests.unit.replica.execution import OPEN, Echoes, MuteError, batch, done, operation, run
+from tests.paxos.replica.execution import OPEN, Echoes, MuteError, batch, done, operation, run
 
 
 class Picky(Echoes):

@@ -13,9 +13,9 @@ from redpaxos.paxos.requests.backups import ABANDON, BackupHandler, VoteSource
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import OpenSession, Operations, Trim
-from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store
-from tests.unit.replica.stored_slots import execute, vote
-from tests.unit.requests.retention_node import Node, command
+from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context, empty_store
+from tests.paxos.replica.stored_slots import execute, vote
+from tests.paxos.requests.retention_node import Node, command
 
 
 def learn(node, slot, *actions):

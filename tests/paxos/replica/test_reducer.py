@@ -29,7 +29,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import Horizon, ReducedThrough, Truncated
 from redpaxos.paxos.values import Append, Command, DigestRequest, Operations, Part, Trim, Upgrade
-from tests.unit.node_context import FIRST, context, empty_store, end_cycle, started
+from tests.helpers.node_context import FIRST, context, empty_store, end_cycle, started
 
 WASTE = b'"%b"' % (b"waste" * 40)
 PUT = Operations(1, 1, 1, "kv", (WASTE,))

@@ -14,7 +14,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import Origin, SnapshotWriter
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Operations
-from tests.unit.node_context import FIRST, empty_store, end_cycle
+from tests.helpers.node_context import FIRST, empty_store, end_cycle
 
 
 class Switch:

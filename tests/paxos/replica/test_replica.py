@@ -38,7 +38,7 @@ from redpaxos.paxos.values import (
     OpenSession,
     Operations,
 )
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, batch, empty_store, end_cycle
+from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, batch, empty_store, end_cycle
 
 LATER = Ballot(5, "p9")
 

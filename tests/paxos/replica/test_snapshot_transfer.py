@@ -37,7 +37,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 from redpaxos.paxos.values import Command, DigestRequest, MajorityDigest, OpenSession, Operations
-from tests.unit.node_context import FIRST, context, empty_store, end_cycle, started
+from tests.helpers.node_context import FIRST, context, empty_store, end_cycle, started
 
 SETTINGS = Settings()
 SLOT_COUNT = 6

@@ -21,7 +21,7 @@ from redpaxos.paxos.replica import state_check
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.replica.state_check import CHECK_STATE, StateCheck
-from tests.unit.node_context import SETTINGS, context, empty_store, started
+from tests.helpers.node_context import SETTINGS, context, empty_store, started
 
 PAUSE_MILLISECONDS = round(10_000 * SETTINGS.audit_seconds)
 

@@ -16,10 +16,10 @@ from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.tombstones import is_stub
 from redpaxos.paxos.values import Append, Batch, Command, Trim
-from tests.unit.node_context import FIRST, keep
-from tests.unit.replica.stored_slots import rows
-from tests.unit.requests.retention_node import Node
-from tests.unit.requests.stream_leader import NOON, StreamLeader, entries_of, places, to
+from tests.helpers.node_context import FIRST, keep
+from tests.paxos.replica.stored_slots import rows
+from tests.paxos.requests.retention_node import Node
+from tests.paxos.requests.stream_leader import NOON, StreamLeader, entries_of, places, to
 
 PLAIN = Command("", b"0")
 

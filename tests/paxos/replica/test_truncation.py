@@ -16,7 +16,7 @@ from redpaxos.paxos.replica.truncation import OBSOLETE, REPORT, Truncation
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import LogPosition
-from tests.unit.node_context import FIRST, context, empty_store
+from tests.helpers.node_context import FIRST, context, empty_store
 
 SLOT_BYTES = 1000
 

@@ -15,8 +15,8 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.formats import KNOWN_RELEASES, recorded_release, release_of_store, store_format
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotWriter, check_snapshot, origin_of
 from redpaxos.paxos.values import Batch, Upgrade
-from tests.unit.node_context import BLUE, FIRST, batch, context, empty_store, keep
-from tests.unit.replica.upgrade_leader import ASKS, Leader
+from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, keep
+from tests.paxos.replica.upgrade_leader import ASKS, Leader
 
 ALL_NEW = {"a1": 2, "a2": 2, "a3": 2}
 PROPOSES = sending_local(Propose((Upgrade(2),)))

@@ -14,8 +14,8 @@ from redpaxos.paxos.errors import ConfigurationError, NoMajorityDigestError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Upgrade
-from tests.unit.node_context import FIRST, context, empty_store
-from tests.unit.requests.class_node import Sum, add, changes_of
+from tests.helpers.node_context import FIRST, context, empty_store
+from tests.paxos.requests.class_node import Sum, add, changes_of
 
 GONE = missing_class("it is gone")
 

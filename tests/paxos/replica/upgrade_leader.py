@@ -7,7 +7,7 @@ from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Elected, Expired
 from redpaxos.paxos.messages.wire import AskReport
 from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.settings import Settings
-from tests.unit.node_context import FIRST, MEMBERS, context
+from tests.helpers.node_context import FIRST, MEMBERS, context
 
 ASKS = sending(EVERYONE, AskReport())
 

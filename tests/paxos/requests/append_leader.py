@@ -10,8 +10,8 @@ from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.values import Upgrade
-from tests.unit.node_context import FIRST, end_cycle, started
-from tests.unit.requests.retention_node import Node
+from tests.helpers.node_context import FIRST, end_cycle, started
+from tests.paxos.requests.retention_node import Node
 
 
 class Announcing(Node):

@@ -19,7 +19,7 @@ from redpaxos.paxos.requests.queries import QueryHandler
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Batch, OpenSession, Operations, Upgrade
-from tests.unit.node_context import FIRST, context, empty_store
+from tests.helpers.node_context import FIRST, context, empty_store
 
 
 class Sum:

@@ -12,7 +12,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import SWEEP, CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
-from tests.unit.node_context import BLUE, FIRST, SETTINGS, batch, context, empty_store, end_cycle
+from tests.helpers.node_context import BLUE, FIRST, SETTINGS, batch, context, empty_store, end_cycle
 
 SWEEPING = Effects(timers=(StartTimer(SWEEP, SETTINGS.request_timeout_seconds / 4),))
 BLUE_ENTRY = Entry(1, 0, FIRST, BLUE.id, BLUE.value)

@@ -12,7 +12,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.json_reads import NEXT_READ, JsonReadHandler
 from redpaxos.paxos.requests.queries import QueryHandler
 from redpaxos.paxos.role_group import RoleGroup
-from tests.unit.node_context import FIRST, context, empty_store, end_cycle
+from tests.helpers.node_context import FIRST, context, empty_store, end_cycle
 
 NO_LEADER = {"read": 1, "reason": "unknown: no leader is confirmed by a quorum, try later"}
 TIMER = Expired(NEXT_READ)

@@ -4,7 +4,7 @@ from redpaxos.paxos.machines.kv.messages import Restore, encode
 from redpaxos.paxos.messages.local import Propose
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import Upgrade
-from tests.unit.requests.retention_node import leading
+from tests.paxos.requests.retention_node import leading
 
 
 def restoring(release=APPEND_RELEASE, **settings):

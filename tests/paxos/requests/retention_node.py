@@ -24,7 +24,7 @@ from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings, shared_values
 from redpaxos.paxos.values import Command, Upgrade
-from tests.unit.node_context import FIRST, context, empty_store, end_cycle, started
+from tests.helpers.node_context import FIRST, context, empty_store, end_cycle, started
 
 DAY = 24 * 60 * 60 * 1000
 

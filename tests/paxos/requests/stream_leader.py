@@ -5,8 +5,8 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Propose
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.values import Append, Part, Upgrade
-from tests.unit.node_context import end_cycle
-from tests.unit.requests.append_leader import Leader
+from tests.helpers.node_context import end_cycle
+from tests.paxos.requests.append_leader import Leader
 
 NOON = 1_800_000_000_000
 

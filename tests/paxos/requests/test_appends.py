@@ -28,10 +28,10 @@ from redpaxos.paxos.replica.appender import Appender
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Append, Command, DigestRequest, Entry
-from tests.unit.node_context import COMPETING_BALLOT, FIRST, context, empty_store, end_cycle
-from tests.unit.requests.append_leader import Announcing, Leader, messages, published
-from tests.unit.requests.command_handlers import sweeps
-from tests.unit.requests.retention_node import Node
+from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context, empty_store, end_cycle
+from tests.paxos.requests.append_leader import Announcing, Leader, messages, published
+from tests.paxos.requests.command_handlers import sweeps
+from tests.paxos.requests.retention_node import Node
 
 
 def log_of(node, revision=1):

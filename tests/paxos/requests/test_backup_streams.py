@@ -11,10 +11,10 @@ from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Append, Command, Part, Trim, Upgrade
-from tests.unit.node_context import FIRST, started
-from tests.unit.replica.stored_slots import execute, vote
-from tests.unit.requests.restoring_node import restoring
-from tests.unit.requests.retention_node import Node, command
+from tests.helpers.node_context import FIRST, started
+from tests.paxos.replica.stored_slots import execute, vote
+from tests.paxos.requests.restoring_node import restoring
+from tests.paxos.requests.retention_node import Node, command
 
 MINUTE = 60_000
 

@@ -9,9 +9,9 @@ from redpaxos.paxos.requests.backups import ABANDON, BackupHandler, DecreeSource
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Promised, Truncated, Voted
 from redpaxos.paxos.values import Append, Command, Trim
-from tests.unit.node_context import BLUE, FIRST, GREEN, batch, context, empty_store
-from tests.unit.requests.restoring_node import restoring
-from tests.unit.requests.retention_node import Node, command, leading
+from tests.helpers.node_context import BLUE, FIRST, GREEN, batch, context, empty_store
+from tests.paxos.requests.restoring_node import restoring
+from tests.paxos.requests.retention_node import Node, command, leading
 
 
 def read(node, section, backup=0):

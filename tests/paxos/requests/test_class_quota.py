@@ -11,8 +11,8 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.wire import Results
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import Batch, Operations, Upgrade
-from tests.unit.node_context import FIRST, context
-from tests.unit.requests.class_node import Node
+from tests.helpers.node_context import FIRST, context
+from tests.paxos.requests.class_node import Node
 
 ADVICE = b"redpaxos quota set"
 

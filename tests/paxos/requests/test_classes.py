@@ -16,8 +16,8 @@ from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.sessions import KEPT_RESULT_BYTES
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Batch, ClassChange, CloseSession, OpenSession, Operations, Upgrade
-from tests.unit.node_context import FIRST
-from tests.unit.requests.class_node import Node, Sum, Texts, add, changes_of
+from tests.helpers.node_context import FIRST
+from tests.paxos.requests.class_node import Node, Sum, Texts, add, changes_of
 
 LATER = Ballot(3, "p1")
 

@@ -21,7 +21,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import SWEEP, CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
-from tests.unit.node_context import (
+from tests.helpers.node_context import (
     BLUE,
     COMPETING_BALLOT,
     FIRST,
@@ -32,7 +32,7 @@ from tests.unit.node_context import (
     empty_store,
     end_cycle,
 )
-from tests.unit.requests.command_handlers import (
+from tests.paxos.requests.command_handlers import (
     BLUE_ENTRY,
     SWEEPING,
     following,

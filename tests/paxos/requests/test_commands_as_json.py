@@ -13,8 +13,8 @@ from redpaxos.paxos.published.announcements import repetition
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, Entry
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context
-from tests.unit.requests.command_handlers import (
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context
+from tests.paxos.requests.command_handlers import (
     BLUE_ENTRY,
     SWEEPING,
     following,

@@ -9,8 +9,8 @@ from redpaxos.paxos.requests.commands import BACKLOG, CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Command, Entry
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context, empty_store
-from tests.unit.requests.command_handlers import (
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context, empty_store
+from tests.paxos.requests.command_handlers import (
     BLUE_ENTRY,
     following,
     leading,

@@ -36,7 +36,18 @@ from redpaxos.paxos.requests.decrees import (
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Record, Truncated
 from redpaxos.paxos.values import Command, Entry, OpenSession
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, context, empty_store, end_cycle, started
+from tests.helpers.node_context import (
+    BLUE,
+    FIRST,
+    GREEN,
+    RED,
+    SETTINGS,
+    batch,
+    context,
+    empty_store,
+    end_cycle,
+    started,
+)
 
 GROUP = decree_group("colour")
 WINNER = Entry(1, 0, FIRST, BLUE.id, BLUE.value)

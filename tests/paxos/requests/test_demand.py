@@ -9,7 +9,7 @@ from redpaxos.paxos.messages.log import ReadSlots
 from redpaxos.paxos.messages.reads import Read
 from redpaxos.paxos.messages.wire import ReadLog
 from redpaxos.paxos.requests.queries import DEMAND, Demand
-from tests.unit.node_context import context
+from tests.helpers.node_context import context
 
 WATCH = Read(1, "kv", b"", linearizable=False, waits=True)
 

@@ -12,7 +12,7 @@ from redpaxos.paxos.messages.wire import Accept, ChosenPage, Decided, Nack, Prep
 from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import PeerStore, Promised, Voted
 from redpaxos.paxos.values import value_digest
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch, context, empty_store, end_cycle
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch, context, empty_store, end_cycle
 
 COLOUR = decree_group("colour")
 

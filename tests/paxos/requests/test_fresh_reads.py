@@ -11,7 +11,7 @@ from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import QueryHandler
 from redpaxos.paxos.values import OpenSession, Operations
-from tests.unit.node_context import FIRST, context, empty_store
+from tests.helpers.node_context import FIRST, context, empty_store
 
 LATER = Ballot(2, "p2")
 DONE = Result(1, 1, ResultKind.DONE, (b"done",))

@@ -13,8 +13,8 @@ from redpaxos.paxos.published.address import is_read
 from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.requests.id_lookups import IdLookupHandler
 from redpaxos.paxos.values import Command, Trim, Upgrade
-from tests.unit.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
-from tests.unit.requests.read_leader import NO_LEADER, TIMER, Leader
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
+from tests.paxos.requests.read_leader import NO_LEADER, TIMER, Leader
 
 
 def lookup(command_id: str) -> JsonRead:

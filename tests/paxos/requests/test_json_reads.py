@@ -12,7 +12,7 @@ from redpaxos.paxos.published.announcements import chosen_text
 from redpaxos.paxos.requests.json_reads import NEXT_READ
 from redpaxos.paxos.requests.queries import EndConfirmed
 from redpaxos.paxos.values import Command, Entry, Trim, Upgrade
-from tests.unit.node_context import (
+from tests.helpers.node_context import (
     BLUE,
     COMPETING_BALLOT,
     FIRST,
@@ -21,7 +21,7 @@ from tests.unit.node_context import (
     batch,
     started,
 )
-from tests.unit.requests.read_leader import NO_LEADER, TIMER, Leader
+from tests.paxos.requests.read_leader import NO_LEADER, TIMER, Leader
 
 OVERLOADED = {"read": 1, "reason": "unknown: overloaded, try later"}
 CLUSTER_ID = "0123456789abcdef"

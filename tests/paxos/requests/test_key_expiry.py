@@ -6,8 +6,8 @@ from redpaxos.paxos.messages.local import Expired, Propose, StepDown
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read
 from redpaxos.paxos.requests.key_expiry import NEXT_TICK, KeyExpiry
 from redpaxos.paxos.values import Batch, Tick, Upgrade
-from tests.unit.node_context import started
-from tests.unit.requests.retention_node import leading
+from tests.helpers.node_context import started
+from tests.paxos.requests.retention_node import leading
 
 
 def with_keys(count, ttl):

@@ -13,7 +13,7 @@ from redpaxos.paxos.requests.log_pages import CONTINUE, LogPageHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Command, Entry
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, empty_store, end_cycle
+from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, empty_store, end_cycle
 
 ENTRIES = (
     Entry(1, 0, FIRST, BLUE.id, BLUE.value),

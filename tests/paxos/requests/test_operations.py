@@ -26,7 +26,7 @@ from redpaxos.paxos.values import (
     Operations,
     Upgrade,
 )
-from tests.unit.node_context import FIRST, Unsaved, context, empty_store
+from tests.helpers.node_context import FIRST, Unsaved, context, empty_store
 
 OPEN = OpenSession("c1", 7, 1000)
 LATER = Ballot(3, "p1")

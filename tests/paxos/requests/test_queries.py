@@ -31,8 +31,8 @@ from redpaxos.paxos.requests.queries import CONFIRM, CONTINUE, DEMAND, QueryHand
 from redpaxos.paxos.requests.watches import Watchers
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Batch, Command, Operations
-from tests.unit.node_context import FIRST, Unsaved, context, empty_store
-from tests.unit.replica.execution import MuteError
+from tests.helpers.node_context import FIRST, Unsaved, context, empty_store
+from tests.paxos.replica.execution import MuteError
 
 READ = Read(5, "counter", b"?", linearizable=True)
 RESULT = ("c", Result(1, 1, ResultKind.DONE, (b"",)))

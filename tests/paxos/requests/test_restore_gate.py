@@ -46,7 +46,7 @@ from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.restore_gate import RestoreGate
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Append, Batch, Command, OpenSession, Operations, Upgrade
-from tests.unit.node_context import FIRST, context, empty_store, end_cycle
+from tests.helpers.node_context import FIRST, context, empty_store, end_cycle
 
 DECREE = decree_group("colour")
 PAYMENT = Command("payment", b"1")

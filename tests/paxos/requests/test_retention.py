@@ -20,8 +20,8 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.values import Command, Trim, Upgrade
-from tests.unit.node_context import FIRST
-from tests.unit.requests.retention_node import DAY, Node, command, leading
+from tests.helpers.node_context import FIRST
+from tests.paxos.requests.retention_node import DAY, Node, command, leading
 
 
 def test_trimmed_values_leave_the_store_and_a_late_reader_is_told_where_the_log_begins():

@@ -13,8 +13,8 @@ from redpaxos.paxos.messages.wire import AskReport, Echo, Report
 from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import PeerStore
-from tests.unit.node_context import MEMBERS
-from tests.unit.requests.retention_node import DAY, command, leading, report
+from tests.helpers.node_context import MEMBERS
+from tests.paxos.requests.retention_node import DAY, command, leading, report
 
 ONLY_ACCEPTS = report(Settings(), "acceptor", ("acceptor",))
 ACCEPTOR_BESIDE_PROPOSER = report(Settings(), "acceptor")

@@ -15,9 +15,9 @@ from redpaxos.paxos.requests.selections import PageReader
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Append, Command, DigestRequest, Part, Trim, Upgrade
-from tests.unit.node_context import FIRST, SETTINGS, empty_store, end_cycle, keep, started
-from tests.unit.requests import read_leader
-from tests.unit.requests.stream_leader import NOON, StreamLeader, entries_of, to
+from tests.helpers.node_context import FIRST, SETTINGS, empty_store, end_cycle, keep, started
+from tests.paxos.requests import read_leader
+from tests.paxos.requests.stream_leader import NOON, StreamLeader, entries_of, to
 
 PLAIN = Command("", b"0")
 

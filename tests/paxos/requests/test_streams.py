@@ -13,9 +13,9 @@ from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Append, Command, DigestRequest, Part
-from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store
-from tests.unit.requests.append_leader import Announcing, Leader, published
-from tests.unit.requests.stream_leader import NOON, StreamLeader, entries_of, places, to
+from tests.helpers.node_context import COMPETING_BALLOT, FIRST, empty_store
+from tests.paxos.requests.append_leader import Announcing, Leader, published
+from tests.paxos.requests.stream_leader import NOON, StreamLeader, entries_of, places, to
 
 
 def transfer(name, ann, bob):

@@ -31,7 +31,7 @@ from redpaxos.paxos.rollback_detection.detector import RECORD, RollbackDetector
 from redpaxos.paxos.rollback_detection.write_counters import OWN, contains, extended
 from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import Mark, Marked
-from tests.unit.node_context import FIRST, MEMBERS, context
+from tests.helpers.node_context import FIRST, MEMBERS, context
 
 VOTE = Accepted(FIRST, 0, 0)
 CLIENT = Envelope("demo", "client-1", "", "", 1, 1, (GroupMessage(LOG, AskReport()),))

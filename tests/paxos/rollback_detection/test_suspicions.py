@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.membership import AskState, StatePage
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare, Promise, Submit
 from redpaxos.paxos.values import value_digest
-from tests.unit.node_context import BLUE, FIRST, batch, context, empty_store
+from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store
 
 SUSPECTED = Suspected("a2")
 PROMISE = Promise(FIRST, 0, END_SLOT, ())

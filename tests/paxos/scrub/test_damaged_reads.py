@@ -17,7 +17,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.records import KnownChosen, Learned, Voted
-from tests.unit.node_context import BLUE, FIRST, RED, batch, context, empty_store, keep, started
+from tests.helpers.node_context import BLUE, FIRST, RED, batch, context, empty_store, keep, started
 
 VOTE = Damage("vote", LOG, 0)
 LEARNED = Damage("learned", LOG, 0)

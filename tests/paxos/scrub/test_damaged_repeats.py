@@ -6,8 +6,8 @@ from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.requests.commands import SWEEPS_PER_TIMEOUT
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Learned, Repaired
-from tests.unit.node_context import BLUE, FIRST, RED, batch, empty_store
-from tests.unit.requests.command_handlers import leading, new_handler, submit, sweeps
+from tests.helpers.node_context import BLUE, FIRST, RED, batch, empty_store
+from tests.paxos.requests.command_handlers import leading, new_handler, submit, sweeps
 
 ROW = Damage("learned", LOG, 0)
 FOUND = DamageFound(ROW)

@@ -6,7 +6,7 @@ from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.scrub.descriptions import describe_damage
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Learned
-from tests.unit.node_context import BLUE, FIRST, GREEN, RED, batch, empty_store
+from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, batch, empty_store
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from redpaxos.paxos.scrub.copies import send_learned, send_vote
 from redpaxos.paxos.scrub.repair import FAILED_ATTEMPT_COUNT, REPAIR, Repair
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Horizon, KnownChosen, Learned, PeerStore, Truncated, Voted
-from tests.unit.node_context import BLUE, FIRST, MEMBERS, RED, batch, context, empty_store, keep, started
+from tests.helpers.node_context import BLUE, FIRST, MEMBERS, RED, batch, context, empty_store, keep, started
 
 CHOSEN = Ballot(2, "p1")
 VALUE = batch(BLUE)

@@ -9,7 +9,7 @@ from redpaxos.paxos.scrub.scrubber import SCRUB, STEP_BYTES, Scrubber
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Learned
-from tests.unit.node_context import FIRST, context, empty_store, started
+from tests.helpers.node_context import FIRST, context, empty_store, started
 
 
 def scrubber_of(step_count, scrub_seconds):

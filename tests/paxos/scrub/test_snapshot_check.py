@@ -9,7 +9,7 @@ from redpaxos.paxos.effects import NOTHING, Effects, StartTimer
 from redpaxos.paxos.messages.local import Expired, SnapshotDamaged
 from redpaxos.paxos.scrub.snapshot_check import CHECK_SNAPSHOT, NEXT_STEP, SnapshotCheck
 from redpaxos.paxos.storage.snapshot import Origin, SnapshotWriter
-from tests.unit.node_context import started
+from tests.helpers.node_context import started
 
 SLOT = 5
 _writer = SnapshotWriter(SLOT, iter([b"one", b"two"]), Origin("store", ()))

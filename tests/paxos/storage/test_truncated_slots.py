@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.records import Learned, Truncated
 from redpaxos.paxos.storage.truncated_slots import assign_slots, find_truncated_slots
-from tests.unit.node_context import FIRST, batch, empty_store
+from tests.helpers.node_context import FIRST, batch, empty_store
 
 
 @given(slots=st.sets(st.integers(0, 20), min_size=1), first_slot=st.integers(0, 20))

@@ -16,12 +16,12 @@ import yaml
 
 import redpaxos
 from redpaxos.cli import cli
-from tests.pods import client_secret, environment_of, mount_secret
-from tests.servers import RedisServer
+from tests.helpers.pods import client_secret, environment_of, mount_secret
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.slow
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 DEPLOY = ROOT / "docs/deploy"
 KINDS = {found["kind"]: found for found in yaml.safe_load_all((DEPLOY / "kubernetes.yaml").read_text())}
 POD = KINDS["StatefulSet"]["spec"]["template"]

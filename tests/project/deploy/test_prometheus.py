@@ -13,14 +13,14 @@ import redis
 import yaml
 
 from redpaxos.errors import RejectedError
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.monitoring.nodes import address_of, ask
-from tests.monitoring.readiness import HTTP, await_ready, run
-from tests.servers import RedisServer, free_port
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.monitored_nodes import address_of, ask
+from tests.helpers.readiness import HTTP, await_ready, run
+from tests.helpers.servers import RedisServer, free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 
-DEPLOY = Path(__file__).parents[2] / "docs/deploy"
+DEPLOY = Path(__file__).parents[3] / "docs/deploy"
 # While a file NODE.hangs exists, the syncs of that node's acceptor hang, and with NODE.blocks its other disk access.
 FAULTY_DISK = """
 import os, pathlib, shutil, time

@@ -11,11 +11,11 @@ import pytest
 import yaml
 
 import redpaxos
-from tests.integration.cluster import eventually
-from tests.servers import free_port
-from tests.transport.inbox import wait_until
+from tests.helpers.cluster import eventually
+from tests.helpers.inbox import wait_until
+from tests.helpers.servers import free_port
 
-DOCKER = Path(__file__).parents[2] / "docker"
+DOCKER = Path(__file__).parents[3] / "docker"
 TEXT = (DOCKER / "roles.yaml").read_text()
 COMPOSE = yaml.safe_load(TEXT)
 ROLES = {name: service for name, service in COMPOSE["services"].items() if name != "redis"}

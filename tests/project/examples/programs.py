@@ -6,9 +6,9 @@ import sysconfig
 from contextlib import contextmanager
 from pathlib import Path
 
-from tests.needs import NODE_PATH
+from tests.helpers.needs import NODE_PATH
 
-EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
+EXAMPLES = Path(__file__).resolve().parents[3] / "examples"
 ENVIRONMENT = os.environ | {
     "PATH": sysconfig.get_path("scripts") + os.pathsep + os.environ["PATH"],
     "NODE_PATH": NODE_PATH,

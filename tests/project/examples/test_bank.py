@@ -9,9 +9,9 @@ from pathlib import Path
 import pytest
 
 import redpaxos
-from tests.integration.cluster import eventually
+from tests.helpers.cluster import eventually
 
-BANK = Path(__file__).parents[2] / "examples" / "bank.py"
+BANK = Path(__file__).parents[3] / "examples" / "bank.py"
 
 
 def typed(process, line):

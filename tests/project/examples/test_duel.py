@@ -5,7 +5,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-DUEL = Path(__file__).resolve().parents[2] / "examples" / "duel.py"
+DUEL = Path(__file__).resolve().parents[3] / "examples" / "duel.py"
 
 
 def test_one_proposer_is_refused_and_both_get_the_same_value():

@@ -9,7 +9,7 @@ from eventsourcing.tests import application, persistence
 
 import redpaxos
 from redpaxos.testing import LocalCluster
-from tests.examples.programs import ENVIRONMENT, EXAMPLES
+from tests.project.examples.programs import ENVIRONMENT, EXAMPLES
 
 pytestmark = pytest.mark.slow
 

@@ -8,7 +8,7 @@ import pytest
 from redpaxos import UndecidedError
 from redpaxos.textbook import Acceptor, Learner, Network, Proposer
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.readme.pages import ROOT, blocks, read
+from tests.project.manual.pages import ROOT, blocks, read
 
 
 class Actors(ExitStack):

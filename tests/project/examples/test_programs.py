@@ -16,10 +16,10 @@ import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.testing import LocalCluster
 from redpaxos.testing.contract import TransportContract
-from tests.examples.programs import ENVIRONMENT, EXAMPLES, run, running
 from tests.gateway.gateways import ThreadGateway
-from tests.readme.pages import blocks
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
+from tests.project.examples.programs import ENVIRONMENT, EXAMPLES, run, running
+from tests.project.manual.pages import blocks
 
 PROGRAMS = sorted(path for path in EXAMPLES.iterdir() if path.suffix in (".py", ".js", ".sh"))
 NODE = """

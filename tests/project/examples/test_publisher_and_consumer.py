@@ -10,9 +10,9 @@ import pytest
 import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.testing import LocalCluster
-from tests.examples.programs import ENVIRONMENT, EXAMPLES, NODE, run, running
-from tests.servers import freeze
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
+from tests.helpers.servers import freeze
+from tests.project.examples.programs import ENVIRONMENT, EXAMPLES, NODE, run, running
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.needs("node-redis")]
 

@@ -12,8 +12,8 @@ from redpaxos.kv import Condition, Delete, Found, Get, Item, Put, Subject, Writt
 from redpaxos.paxos.machines.kv.messages import KeyValueResult, decode_result
 from redpaxos.rpc.commands import to_decision
 from redpaxos.rpc.log_reader import LogReader
-from tests.histories import Chronicle
-from tests.integration.group import Group
+from tests.helpers.group import Group
+from tests.helpers.histories import Chronicle
 
 
 @pytest.fixture

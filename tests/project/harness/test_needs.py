@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.servers import UNMARKED, RedisServer, ServerError, find_server
+from tests.helpers.servers import UNMARKED, RedisServer, ServerError, find_server
 
-TESTS = Path(__file__).resolve().parent
+TESTS = Path(__file__).resolve().parents[2]
 SAMPLE = """
 import pytest
 
@@ -27,7 +27,7 @@ def test_lacking(starts_the_program): ...
 def test_served(): ...
 """
 UNMARKED_SAMPLE = """
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 def test_shares_a_server(redis_server): ...
 

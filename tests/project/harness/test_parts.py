@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from redpaxos.simulation.runs.campaign import side_by_side
-from tests.parts import REPEAT, Ended, Part, work_off
+from tests.helpers.parts import REPEAT, Ended, Part, work_off
 
 
 def note(name: str, directory: str, wrong_until: int = 0) -> Ended:

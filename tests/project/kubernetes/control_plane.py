@@ -16,12 +16,12 @@ from typing import Any
 from cryptography.x509 import IPAddress
 
 from redpaxos.cli.child_process import die_with
-from tests.integration.cluster import eventually
-from tests.servers import free_port
-from tests.transport.tls import write_certificate
+from tests.helpers.cluster import eventually
+from tests.helpers.servers import free_port
+from tests.helpers.tls import write_certificate
 
 DEADLINE_SECONDS = 240
-_PREFIX = Path(__file__).parents[2] / "build/kubernetes"
+_PREFIX = Path(__file__).parents[3] / "build/kubernetes"
 _PROGRAMS = _PREFIX / "bin"
 _PACKAGES = ("kubernetes-server", "kubernetes-client", "etcd")
 _CONTROLLERS = "statefulset,disruption,serviceaccount,pvc-protection"

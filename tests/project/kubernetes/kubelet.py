@@ -18,9 +18,9 @@ from typing import Any, NamedTuple
 from urllib.error import HTTPError, URLError
 
 from redpaxos.cli.child_process import die_with
-from tests.kubernetes.control_plane import ControlPlane
-from tests.pods import environment_of, mount_secret
-from tests.servers import free_port
+from tests.helpers.pods import environment_of, mount_secret
+from tests.helpers.servers import free_port
+from tests.project.kubernetes.control_plane import ControlPlane
 
 _POLL_SECONDS = 0.3
 

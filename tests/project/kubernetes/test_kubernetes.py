@@ -11,11 +11,11 @@ from contextlib import ExitStack
 
 import pytest
 
-from tests.integration.cluster import eventually
-from tests.kubernetes.control_plane import DEADLINE_SECONDS, control_plane
-from tests.kubernetes.kubelet import Kubelet, is_ready
-from tests.readme.pages import ROOT, blocks
-from tests.servers import RedisServer
+from tests.helpers.cluster import eventually
+from tests.helpers.servers import RedisServer
+from tests.project.kubernetes.control_plane import DEADLINE_SECONDS, control_plane
+from tests.project.kubernetes.kubelet import Kubelet, is_ready
+from tests.project.manual.pages import ROOT, blocks
 
 pytestmark = [pytest.mark.prove, pytest.mark.needs("Linux", "openssl")]
 
@@ -109,7 +109,7 @@ def test_the_manifests_are_accepted(namespace, apply):
 @pytest.mark.parametrize("apply", ["kubectl apply", "kubectl apply --server-side"])
 def test_the_manifest_applies_over_the_stateful_set_of_0_6(namespace, apply):
     (upgrade,) = steps("docs/deployment.md", test_the_manifest_applies_over_the_stateful_set_of_0_6)
-    namespace.run(f"{apply} -f {ROOT}/tests/release_6/kubernetes.yaml")
+    namespace.run(f"{apply} -f {ROOT}/tests/compatibility/release_6/kubernetes.yaml")
     eventually(lambda: len(namespace.pods()) == 3, DEADLINE_SECONDS)
     before = [pod["metadata"]["uid"] for pod in namespace.pods()]
     # If Kubernetes ever accepts this, the manual no longer needs its patch.

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-SCRIPT = Path(__file__).parents[2] / "docs/deploy/kubernetes-rollout.sh"
+SCRIPT = Path(__file__).parents[3] / "docs/deploy/kubernetes-rollout.sh"
 # Each pod is a file that contains its revision and its readiness.
 KUBECTL = r"""#!/bin/sh
 read -r _ revision <observed

@@ -13,8 +13,8 @@ import sysconfig
 from pathlib import Path
 
 from redpaxos.cli.child_process import die_with
-from tests.integration.cluster import eventually
-from tests.servers import find_server
+from tests.helpers.cluster import eventually
+from tests.helpers.servers import find_server
 
 # systemctl prints its arguments, and waits until the host has acted on them.
 _PRELUDE = """set -eu

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 PAGES = (
     "README.md",
     *(str(path.relative_to(ROOT)) for path in sorted([*ROOT.glob("CONTRIBUTING.md"), *ROOT.glob("docs/**/*.md")])),

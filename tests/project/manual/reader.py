@@ -27,9 +27,9 @@ from redpaxos.paxos.published.parsing import Proposal, parse_request
 from redpaxos.paxos.values import Command
 from redpaxos.simulation.linearizability.history import read_history
 from redpaxos.transport.open import open_transport
-from tests.histories import DECREE, LOG, Chronicle, label_of
-from tests.readme.pages import Block
-from tests.servers import RedisServer, free_port
+from tests.helpers.histories import DECREE, LOG, Chronicle, label_of
+from tests.helpers.servers import RedisServer, free_port
+from tests.project.manual.pages import Block
 
 WRITTEN_URL = "redis://localhost:6379"
 _WRITTEN_PORT = re.compile(r"(?:(?<=127\.0\.0\.1:)|(?<=-p ))6380\b")
@@ -106,7 +106,7 @@ class Reader:
         self._histories = directory / "histories"
         self._histories.mkdir()
         # What a block starts is recorded, and the nodes are not.
-        recorded = os.pathsep.join(map(str, (_HERE / "recorded", _HERE.parent.parent)))
+        recorded = os.pathsep.join(map(str, (_HERE / "recorded", _HERE.parents[2])))
         self._recorded = self._environment | {"PYTHONPATH": recorded, "TEST_HISTORIES": str(self._histories)}
         if not is_recorded:
             self._recorded = self._environment

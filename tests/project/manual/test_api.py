@@ -12,8 +12,8 @@ import sys
 import pytest
 
 import redpaxos
-from tests.readme.api import REFERENCE
-from tests.readme.pages import ROOT
+from tests.project.manual.api import REFERENCE
+from tests.project.manual.pages import ROOT
 
 pytestmark = pytest.mark.slow
 

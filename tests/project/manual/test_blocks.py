@@ -12,9 +12,9 @@ from pathlib import Path
 
 import pytest
 
-from tests.histories import MODELS
-from tests.readme.pages import PAGES, ROOT, blocks
-from tests.readme.reader import Reader, comparable, matches
+from tests.helpers.histories import MODELS
+from tests.project.manual.pages import PAGES, ROOT, blocks
+from tests.project.manual.reader import Reader, comparable, matches
 
 pytestmark = pytest.mark.slow
 

@@ -7,10 +7,10 @@ from xml.etree import ElementTree
 import pytest
 
 from docs.drawing.ladders import SCENES, redrawn
-from tests.readme.pages import PAGES, quoted, read
-from tests.transcripts.scripts import LADDERS, TRAPS
+from tests.project.manual.pages import PAGES, quoted, read
+from tests.verification.transcripts.scripts import LADDERS, TRAPS
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+ROOT = Path(__file__).resolve().parents[3]
 DOCS = ROOT / "docs"
 DIAGRAMS = read("tests/diagrams.md")
 

@@ -8,7 +8,7 @@ import re
 import pytest
 
 from docs.drawing.ladders import LESSONS, redrawn
-from tests.readme.pages import ROOT, blocks, links, read
+from tests.project.manual.pages import ROOT, blocks, links, read
 
 PAGE = "docs/paxos.md"
 # A link names a method and its file, and no line, because any edit of the file would move that.

@@ -5,7 +5,7 @@ from posixpath import normpath
 
 import pytest
 
-from tests.readme.pages import PAGES, ROOT, anchors, blocks, cells, cells_of, links, prose, read
+from tests.project.manual.pages import PAGES, ROOT, anchors, blocks, cells, cells_of, links, prose, read
 
 _RIDDLE = re.compile(
     r"\b(?:whoever|nobody|somebody|anybody|everybody|for ever|anew|besides)\b|(?:^|[.:;] )who\b[^?|\n]*[.,]",

@@ -13,11 +13,11 @@ from cryptography.x509 import IPAddress
 
 import redpaxos
 from redpaxos.admin.report import read_reports
-from tests.integration.cluster import eventually
-from tests.readme.hosts import Host
-from tests.readme.pages import ROOT, blocks
-from tests.servers import free_port
-from tests.transport.tls import write_certificate
+from tests.helpers.cluster import eventually
+from tests.helpers.servers import free_port
+from tests.helpers.tls import write_certificate
+from tests.project.manual.hosts import Host
+from tests.project.manual.pages import ROOT, blocks
 
 TEST = "test_the_production_setup_and_its_recovery_work_as_printed"
 

@@ -12,8 +12,8 @@ from redpaxos.gateway.serving import monitoring
 from redpaxos.node import metrics
 from redpaxos.paxos.aliases import ALIASES
 from redpaxos.paxos.settings import SETTING_NAMES, Settings
-from tests.readme.api import REFERENCE
-from tests.readme.pages import PAGES, ROOT, blocks, quoted, read, table
+from tests.project.manual.api import REFERENCE
+from tests.project.manual.pages import PAGES, ROOT, blocks, quoted, read, table
 
 CONFIGURATION, ERRORS, TROUBLESHOOTING = (f"docs/{name}.md" for name in ("configuration", "errors", "monitoring"))
 SOURCE = "".join(

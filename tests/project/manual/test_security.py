@@ -16,9 +16,9 @@ from redis.exceptions import NoPermissionError
 import redpaxos
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.transport.open import open_transport
-from tests.integration.cluster import Cluster, eventually
-from tests.readme.pages import ROOT, blocks
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.servers import RedisServer
+from tests.project.manual.pages import ROOT, blocks
 
 LINES = blocks("docs/security.md")[0].text
 

@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from tests.readme.pages import PAGES, ROOT, blocks
+from tests.project.manual.pages import PAGES, ROOT, blocks
 
 # The examples leave out annotations, as scripts do. mypy checks the bodies of their functions all the same.
 # Given in the file, these options leave the project's own settings alone, so mypy can use the cache of `make lint`.

@@ -9,8 +9,8 @@ import subprocess
 import tempfile
 from contextlib import closing, contextmanager
 
-from tests.needs import find_postgresql
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
+from tests.helpers.needs import find_postgresql
 
 
 @contextmanager

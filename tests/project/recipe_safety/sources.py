@@ -10,7 +10,7 @@ from functools import partial
 
 import redpaxos.asyncio
 from redpaxos.kv import Put
-from tests.readme.pages import blocks
+from tests.project.manual.pages import blocks
 
 
 def block_with(page, text):

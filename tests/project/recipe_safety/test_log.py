@@ -10,11 +10,11 @@ import pytest
 import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.testing import LocalCluster
-from tests.examples.programs import NODE, running
-from tests.recipe_safety.schedules import every_schedule
-from tests.recipe_safety.sources import block_with, with_pauses
-from tests.servers import freeze
-from tests.transport.inbox import wait_until
+from tests.helpers.inbox import wait_until
+from tests.helpers.servers import freeze
+from tests.project.examples.programs import NODE, running
+from tests.project.recipe_safety.schedules import every_schedule
+from tests.project.recipe_safety.sources import block_with, with_pauses
 
 pytestmark = pytest.mark.slow
 

@@ -11,10 +11,10 @@ import redis
 
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import ThreadGateway
-from tests.needs import NODE_PATH
-from tests.readme.pages import read
-from tests.recipe_safety.schedules import every_schedule
-from tests.recipe_safety.sources import block_with, execute
+from tests.helpers.needs import NODE_PATH
+from tests.project.manual.pages import read
+from tests.project.recipe_safety.schedules import every_schedule
+from tests.project.recipe_safety.sources import block_with, execute
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 # It blocks the event loop, so a paused copy renews no lock.

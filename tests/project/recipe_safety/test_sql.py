@@ -5,9 +5,9 @@ from contextlib import closing
 
 import pytest
 
-from tests.recipe_safety.databases import PostgreSQL, SQLite, postgresql_server, statements
-from tests.recipe_safety.schedules import every_schedule
-from tests.recipe_safety.sources import block_with, execute
+from tests.project.recipe_safety.databases import PostgreSQL, SQLite, postgresql_server, statements
+from tests.project.recipe_safety.schedules import every_schedule
+from tests.project.recipe_safety.sources import block_with, execute
 
 pytestmark = pytest.mark.slow
 RESTORED = 1_800_000_000_000_000  # Tokens are this large after a restore.

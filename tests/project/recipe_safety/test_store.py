@@ -10,9 +10,9 @@ import redpaxos.asyncio
 import redpaxos.locks
 from examples import bank
 from redpaxos.recipes import EmptyError
-from tests.readme.pages import quoted, read
-from tests.recipe_safety.schedules import every_schedule
-from tests.recipe_safety.sources import block_with, example_of, execute, with_pauses
+from tests.project.manual.pages import quoted, read
+from tests.project.recipe_safety.schedules import every_schedule
+from tests.project.recipe_safety.sources import block_with, example_of, execute, with_pauses
 
 pytestmark = pytest.mark.slow
 

@@ -13,7 +13,7 @@ from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.simulation.runs.simulation import Result, Simulation
 from redpaxos.simulation.scenarios.plan import ClientPlan, Request
-from tests.parts import Ended
+from tests.helpers.parts import Ended
 from tests.simulation.classes.books import DICE, FirstBook, SecondBook
 from tests.simulation.classes.history import answer_to, has_raised, inconsistencies
 from tests.simulation.classes.plans import BOOK, Deployment, call_of, draw, question_of

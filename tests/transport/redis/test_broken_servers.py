@@ -6,8 +6,8 @@ import pytest
 import redis
 
 from redpaxos.transport.base import TransportDownError
-from tests.servers import COUNTED_BYTES, RedisServer
-from tests.transport.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.servers import COUNTED_BYTES, RedisServer
 
 pytestmark = pytest.mark.server
 

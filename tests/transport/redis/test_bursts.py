@@ -18,8 +18,8 @@ from redpaxos.transport.redis.fallbacks import PlainParser, SelectPoller, make_p
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.subscriptions import make_subscription
 from redpaxos.transport.redis.urls import find_addresses
-from tests.servers import RedisServer, Sentinel
-from tests.transport.tls import tls_proxy, write_certificate
+from tests.helpers.servers import RedisServer, Sentinel
+from tests.helpers.tls import tls_proxy, write_certificate
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 

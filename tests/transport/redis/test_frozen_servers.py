@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.transport.base import TransportDownError, TransportError
-from tests.stopwatch import within
-from tests.transport.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.stopwatch import within
 
 pytestmark = pytest.mark.server
 

@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.transport.base import PayloadTooLargeError
 from redpaxos.transport.redis import polled
-from tests.transport.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.inbox import Inbox, publish_until_received, wait_until
 
 pytestmark = pytest.mark.server
 

@@ -10,8 +10,8 @@ from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis import polled, threaded
 from redpaxos.transport.redis.urls import find_addresses
 from redpaxos.transport.shared import SharedTransport
-from tests.proxy import Proxy
-from tests.transport.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.proxy import Proxy
 
 pytestmark = pytest.mark.server
 

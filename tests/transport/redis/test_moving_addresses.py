@@ -13,9 +13,9 @@ from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis.threaded import ThreadedTransport
 from redpaxos.transport.redis.urls import find_addresses
-from tests.proxy import Proxy
-from tests.servers import RedisServer, Sentinel, free_port
-from tests.transport.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.proxy import Proxy
+from tests.helpers.servers import RedisServer, Sentinel, free_port
 
 pytestmark = pytest.mark.server
 

@@ -12,7 +12,7 @@ from redpaxos.gateway.serving.loops import run_on_new_loop
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis.fallbacks import WRITABLE
 from redpaxos.transport.redis.on_loop import polled_by_loop
-from tests.transport.inbox import Inbox, publish_until_received
+from tests.helpers.inbox import Inbox, publish_until_received
 
 pytestmark = pytest.mark.server
 

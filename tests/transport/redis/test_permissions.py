@@ -9,7 +9,7 @@ from redpaxos.transport.redis import permissions, polled
 from redpaxos.transport.redis.permissions import FORGET_SECONDS, Denials, PublishChecks
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.urls import find_addresses
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 PROBE = "redpaxos:{demo.0}:client-probe:from:n1"
 VOTES = "redpaxos:{demo.0}:n2:from:n1"

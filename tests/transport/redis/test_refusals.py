@@ -8,8 +8,8 @@ import pytest
 
 from redpaxos.transport.base import TransportDownError, TransportError
 from redpaxos.transport.redis import subscriptions
-from tests.servers import RedisServer
-from tests.transport.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 

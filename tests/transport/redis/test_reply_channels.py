@@ -11,8 +11,8 @@ from redpaxos.paxos.published.channels import CHOSEN, reply_channel
 from redpaxos.transport.base import TransportError
 from redpaxos.transport.custom import completed
 from redpaxos.transport.open import open_transport
-from tests.servers import RedisServer
-from tests.transport.inbox import Inbox, wait_until
+from tests.helpers.inbox import Inbox, wait_until
+from tests.helpers.servers import RedisServer
 
 CHANNELS = Channels("demo")
 RULES = (

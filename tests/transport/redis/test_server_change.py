@@ -9,8 +9,8 @@ from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.redis import contact, dialer, heartbeat
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.threaded import ThreadedTransport
-from tests.servers import RedisServer
-from tests.transport.inbox import Inbox, wait_until
+from tests.helpers.inbox import Inbox, wait_until
+from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 

@@ -7,7 +7,7 @@ import pytest
 from redpaxos.transport.base import MAX_PAYLOAD_BYTES, PayloadTooLargeError, TransportClosedError, TransportDownError
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.urls import find_addresses
-from tests.servers import RedisServer
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.server
 

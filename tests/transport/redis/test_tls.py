@@ -12,9 +12,9 @@ from cryptography.x509 import DNSName, IPAddress
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.redis.login import connect_to_publish
 from redpaxos.transport.redis.urls import parse_url
-from tests.servers import RedisServer, Sentinel, free_port
-from tests.transport.inbox import Inbox, wait_until
-from tests.transport.tls import tls_proxy, write_certificate
+from tests.helpers.inbox import Inbox, wait_until
+from tests.helpers.servers import RedisServer, Sentinel, free_port
+from tests.helpers.tls import tls_proxy, write_certificate
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 

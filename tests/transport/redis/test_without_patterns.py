@@ -10,8 +10,8 @@ from redpaxos.transport.folding import FORGET_SECONDS, Folding
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis import contact
 from redpaxos.transport.redis.link import PUBLISH
-from tests.servers import RedisServer
-from tests.transport.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.inbox import Inbox, publish_until_received, wait_until
+from tests.helpers.servers import RedisServer
 
 pytestmark = pytest.mark.server
 

@@ -1,10 +1,10 @@
-"""Send damaged frames and JSON to nodes and clients: `python -m tests.fuzz 10000000 FILE SEED`."""
+"""Send damaged frames and JSON to nodes and clients: `python -m tests.verification.fuzz 10000000 FILE SEED`."""
 
 from argparse import ArgumentParser
 from functools import partial
 
-from tests.fuzz.campaign import BLOCK_COUNT, run
-from tests.parts import Ended, parse_arguments, spans, work_off
+from tests.helpers.parts import Ended, parse_arguments, spans, work_off
+from tests.verification.fuzz.campaign import BLOCK_COUNT, run
 
 _CASES_PER_PART = 40 * BLOCK_COUNT
 
@@ -21,7 +21,7 @@ def run_cases(seed: int, first: int, end: int) -> Ended:
 
 
 if __name__ == "__main__":
-    given = parse_arguments(ArgumentParser(prog="python -m tests.fuzz", description=__doc__), 100_000)
+    given = parse_arguments(ArgumentParser(prog="python -m tests.verification.fuzz", description=__doc__), 100_000)
     parts = {
         f"seed {given.seed}, shots {first:,} to {end - 1:,}": partial(run_cases, given.seed, first, end)
         for first, end in spans(given.count, _CASES_PER_PART)

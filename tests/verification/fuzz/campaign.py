@@ -10,8 +10,8 @@ from random import Random
 
 from msgspec import Struct, field
 
-from tests.fuzz.range import TARGETS
-from tests.fuzz.shots import Case
+from tests.verification.fuzz.range import TARGETS
+from tests.verification.fuzz.shots import Case
 
 BLOCK_COUNT = 250
 

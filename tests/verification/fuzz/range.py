@@ -25,7 +25,7 @@ from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.loop import Loop
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.actors.stage import CHANNELS, Stage
-from tests.fuzz.shots import ANYTHING, BAD_JSON, DUPLICATE, JSON_KINDS, STORES, Case, CaseGenerator
+from tests.verification.fuzz.shots import ANYTHING, BAD_JSON, DUPLICATE, JSON_KINDS, STORES, Case, CaseGenerator
 
 _BALLOT = Ballot(1, "n2")
 

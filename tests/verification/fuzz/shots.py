@@ -29,7 +29,7 @@ from redpaxos.paxos.messages.codec import (
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.published.channels import PROPOSE
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT
-from tests.fuzz.values import message
+from tests.verification.fuzz.values import message
 
 HEADER = b"rp" + bytes((WIRE_VERSION, 0))
 _SHORT_HEADERS = tuple(CODEC.encode_short(content, "")[: len(HEADER)] for content in (Repeat(b"", 0), AskOriginal(b"")))

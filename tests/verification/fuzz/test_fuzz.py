@@ -19,8 +19,8 @@ from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.messages.codec import Codec, Envelope
 from redpaxos.paxos.published import json_text, parsing
 from redpaxos.rpc.connection import Connection
-from tests.fuzz.campaign import BLOCK_COUNT, replay, run
-from tests.fuzz.range import TARGETS
+from tests.verification.fuzz.campaign import BLOCK_COUNT, replay, run
+from tests.verification.fuzz.range import TARGETS
 
 SEED = 1
 """With this seed, the mutants are caught early."""

@@ -1,6 +1,6 @@
 """Run the general engines on the mutants that the ledger does not list for them, and record those that they catch.
 
-`python -m tests.prove.mutations` rechecks the existing entries.
+`python -m tests.verification.prove.mutations` rechecks the existing entries.
 """
 
 from argparse import ArgumentParser
@@ -9,10 +9,10 @@ from pathlib import Path
 
 import click
 
-from tests.mutations import ledger as ledgers
-from tests.mutations.catalogue.all import MUTANTS
-from tests.mutations.engines import ENGINES, applies, find
-from tests.parts import Ended, read_kept, work_off
+from tests.helpers.parts import Ended, read_kept, work_off
+from tests.verification.mutations import ledger as ledgers
+from tests.verification.mutations.catalogue.all import MUTANTS
+from tests.verification.mutations.engines import ENGINES, applies, find
 
 NOT_FOUND = "not found"
 
@@ -24,7 +24,7 @@ def look(name: str, engine: str) -> Ended:
 
 def main() -> int:
     """Fill the gaps in the ledger, and return 1 if it has too few mutants."""
-    parser = ArgumentParser(prog="python -m tests.mutations", description=__doc__)
+    parser = ArgumentParser(prog="python -m tests.verification.mutations", description=__doc__)
     parser.add_argument(
         "kept",
         type=Path,

@@ -10,13 +10,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.simulation.runs.simulation import Result, run
-from tests.mutations.catalogue import classes
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import Mutant, mutated
 from tests.recipes.simulation import run as run_recipe
 from tests.simulation.classes.running import run as run_classes
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO
 from tests.simulation.exhaustive.search import EndlessError, search
+from tests.verification.mutations.catalogue import classes
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import Mutant, mutated
 
 SEED_COUNT = 400
 RECIPE_SEED_COUNT = 100

@@ -16,7 +16,7 @@ from types import CodeType, FunctionType
 
 from msgspec import Struct
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 PRODUCT = ROOT / "redpaxos"
 
 Definition = ast.FunctionDef | ast.AsyncFunctionDef

@@ -4,7 +4,7 @@ import json
 from pathlib import Path
 
 from redpaxos.simulation.runs.campaign import write_whole
-from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
+from tests.verification.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
 
 LEAST_FOUND = 45
 """The minimum number of mutants that the general engines must catch."""
@@ -15,8 +15,8 @@ Ledger = dict[str, list[str]]
 
 HEAD = """# Mutants
 
-Each row is a deliberate bug in one line of the real code. Its own test catches it (tests/mutations). The last column
-names the engines that catch it without knowing what to look for: {found} of {total} mutants.
+Each row is a deliberate bug in one line of the real code. Its own test catches it (tests/verification/mutations).
+The last column names the engines that catch it without knowing what to look for: {found} of {total} mutants.
 
 | mutant | what it breaks | in | its own test | found unaided by |
 |---|---|---|---|---|

@@ -16,7 +16,7 @@ from types import CodeType
 
 from msgspec import Struct
 
-from tests.mutations.functions import PRODUCT, Function, MutationError, find_function
+from tests.verification.mutations.functions import PRODUCT, Function, MutationError, find_function
 
 
 class Mutant(Struct, frozen=True):

@@ -6,10 +6,10 @@ from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare
 from redpaxos.paxos.quorum import majority
-from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
-from tests.mutations.mutant import Mutant, mutated
-from tests.transcripts.scripts import TRAPS
-from tests.unit.node_context import COMPETING_BALLOT, FIRST, empty_store
+from tests.helpers.node_context import COMPETING_BALLOT, FIRST, empty_store
+from tests.verification.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
+from tests.verification.mutations.mutant import Mutant, mutated
+from tests.verification.transcripts.scripts import TRAPS
 
 pytestmark = pytest.mark.slow
 

@@ -9,10 +9,10 @@ import pytest
 from redpaxos.simulation.runs.drawing import picture
 from redpaxos.simulation.runs.minimize import Minimizer, size
 from redpaxos.simulation.runs.simulation import Result, run
-from tests.mutations import engines
-from tests.mutations.catalogue.all import BY_NAME, MUTANTS
-from tests.mutations.ledger import LEAST_FOUND, read, table
-from tests.mutations.mutant import Mutant, mutated
+from tests.verification.mutations import engines
+from tests.verification.mutations.catalogue.all import BY_NAME, MUTANTS
+from tests.verification.mutations.ledger import LEAST_FOUND, read, table
+from tests.verification.mutations.mutant import Mutant, mutated
 
 LEDGER = read()
 

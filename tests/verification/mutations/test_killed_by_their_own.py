@@ -5,9 +5,9 @@ from collections.abc import Iterator
 import pytest
 from msgspec.structs import replace
 
-from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
-from tests.mutations.mutant import Mutant, Pair
-from tests.mutations.trials import Trial, trials
+from tests.verification.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
+from tests.verification.mutations.mutant import Mutant, Pair
+from tests.verification.mutations.trials import Trial, trials
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 

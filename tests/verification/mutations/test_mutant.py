@@ -6,8 +6,8 @@ from importlib import import_module
 import pytest
 from msgspec.structs import replace
 
-from tests.mutations.functions import MutationError
-from tests.mutations.mutant import Mutant, changed_source, mutated
+from tests.verification.mutations.functions import MutationError
+from tests.verification.mutations.mutant import Mutant, changed_source, mutated
 
 GATE = """
 class Gate:

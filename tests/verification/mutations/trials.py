@@ -12,9 +12,9 @@ from multiprocessing.connection import Connection
 
 import pytest
 
-from tests.mutations.catalogue.all import MUTANTS, PAIRS
-from tests.mutations.functions import ROOT
-from tests.mutations.mutant import Mutant, Pair, mutated
+from tests.verification.mutations.catalogue.all import MUTANTS, PAIRS
+from tests.verification.mutations.functions import ROOT
+from tests.verification.mutations.mutant import Mutant, Pair, mutated
 
 Trial = Callable[[Mutant | Pair], str]
 """Returns an empty string if the mutant's test fails as expected, and otherwise describes the problem."""

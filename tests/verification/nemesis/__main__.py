@@ -1,4 +1,6 @@
-"""Inject faults into real nodes, servers and clients for hours: `python -m tests.nemesis kills 2000 FILE SEED`.
+"""Inject faults into real nodes, servers and clients for hours.
+
+Run it as `python -m tests.verification.nemesis kills 2000 FILE SEED`.
 
 Some engines need root. A round that finds something keeps its logs, stores and histories, and names their directory.
 """
@@ -10,8 +12,8 @@ from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
 
-from tests.nemesis.engines import ENGINES
-from tests.parts import Ended, parse_arguments, spans, work_off
+from tests.helpers.parts import Ended, parse_arguments, spans, work_off
+from tests.verification.nemesis.engines import ENGINES
 
 
 def play(engine: str, number: int, seed: int, count: int) -> Ended:
@@ -29,7 +31,11 @@ def main() -> int:
     """Play rounds until the count is reached, and return 1 if any found something."""
     units = "\n".join(f"{name:>15}  {engine.unit}" for name, engine in ENGINES.items())
     parser = ArgumentParser(
-        "python -m tests.nemesis", None, __doc__, f"COUNT is:\n{units}", formatter_class=RawDescriptionHelpFormatter
+        "python -m tests.verification.nemesis",
+        None,
+        __doc__,
+        f"COUNT is:\n{units}",
+        formatter_class=RawDescriptionHelpFormatter,
     )
     parser.add_argument("engine", choices=ENGINES)
     given = parse_arguments(parser, 20)

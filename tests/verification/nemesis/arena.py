@@ -14,11 +14,11 @@ from msgspec import Struct, field
 from redpaxos.client import Client
 from redpaxos.kv import Change
 from redpaxos.simulation.linearizability.history import Operation
-from tests.integration.cluster import Cluster, eventually
-from tests.nemesis.company import PLAYER, Chronicle, Company
-from tests.nemesis.hosts import Hosts
-from tests.nemesis.judge import changes_since, complaints, end_of, gather, keep, require_healthy
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.servers import RedisServer
+from tests.verification.nemesis.company import PLAYER, Chronicle, Company
+from tests.verification.nemesis.hosts import Hosts
+from tests.verification.nemesis.judge import changes_since, complaints, end_of, gather, keep, require_healthy
 
 REDIS = "redis"
 BACK_SECONDS = 5.0

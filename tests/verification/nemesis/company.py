@@ -10,9 +10,9 @@ from typing import IO
 import msgspec
 
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome
-from tests.nemesis.hosts import REPOSITORY
+from tests.verification.nemesis.hosts import REPOSITORY
 
-PLAYER = "tests.nemesis.player"
+PLAYER = "tests.verification.nemesis.player"
 """The module that a client process runs by default."""
 _END_SECONDS = 30.0
 PATIENCE = 1.0

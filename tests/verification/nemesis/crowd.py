@@ -1,6 +1,6 @@
 """A load generator: a client process that keeps many writes to a few keys in flight, while its threads read them.
 
-    python -m tests.nemesis.crowd URL CLUSTER NAME SEED WRITES FILE
+    python -m tests.verification.nemesis.crowd URL CLUSTER NAME SEED WRITES FILE
 
 On completion it writes its history to FILE as JSON lines. It exits immediately when standard input closes.
 """
@@ -29,8 +29,8 @@ from redpaxos.simulation.linearizability.history import (
     read_history,
     write_history,
 )
-from tests.histories import KV
-from tests.nemesis.hosts import REPOSITORY
+from tests.helpers.histories import KV
+from tests.verification.nemesis.hosts import REPOSITORY
 
 KEY_COUNT = 64
 _OUTSTANDING = 128
@@ -156,7 +156,7 @@ class Crowds:
         command = [
             sys.executable,
             "-m",
-            "tests.nemesis.crowd",
+            "tests.verification.nemesis.crowd",
             *self._place,
             name,
             str(seed),

@@ -19,8 +19,8 @@ from typing import Any, NamedTuple
 
 from redpaxos.node import NodeConfig, disk_stores
 from redpaxos.paxos.ballot import Ballot
-from tests.nemesis.hosts import REPOSITORY
-from tests.nemesis.life import CLUSTER, NODE, run_and_report
+from tests.verification.nemesis.hosts import REPOSITORY
+from tests.verification.nemesis.life import CLUSTER, NODE, run_and_report
 
 CALLS = (
     "write",
@@ -181,7 +181,15 @@ def _live(storage: str, directory: Path, *orders: str, file: str = "") -> tuple[
             str(trace),
             *(word for order in orders for word in ("-e", order)),
         ]
-        life = [sys.executable, "-B", "-m", "tests.nemesis.life", str(directory / NODE), storage, str(mouth.fileno())]
+        life = [
+            sys.executable,
+            "-B",
+            "-m",
+            "tests.verification.nemesis.life",
+            str(directory / NODE),
+            storage,
+            str(mouth.fileno()),
+        ]
         with _no_store_is_open:
             process = subprocess.Popen(
                 [*strace, *life], cwd=REPOSITORY, pass_fds=[mouth.fileno()], stderr=subprocess.PIPE, text=True

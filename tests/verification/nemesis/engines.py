@@ -10,15 +10,22 @@ from typing import NamedTuple
 import click
 
 from redpaxos.simulation.runs.campaign import core_count
-from tests.nemesis.arena import Fault, Round
-from tests.nemesis.disk_faults import FAILURES, Position, calls_of_life, choose, positions, strike_in_new_directory
-from tests.nemesis.duplicate_nodes import duplicate_nodes_round
-from tests.nemesis.kills import crowd_round, kill_round
-from tests.nemesis.network_faults import network_round
-from tests.nemesis.node_disks import failing_disk_round, full_disk_round
-from tests.nemesis.redis_faults import redis_round
-from tests.nemesis.soak import check_memory, soak_round
-from tests.nemesis.volumes import volumes_round
+from tests.verification.nemesis.arena import Fault, Round
+from tests.verification.nemesis.disk_faults import (
+    FAILURES,
+    Position,
+    calls_of_life,
+    choose,
+    positions,
+    strike_in_new_directory,
+)
+from tests.verification.nemesis.duplicate_nodes import duplicate_nodes_round
+from tests.verification.nemesis.kills import crowd_round, kill_round
+from tests.verification.nemesis.network_faults import network_round
+from tests.verification.nemesis.node_disks import failing_disk_round, full_disk_round
+from tests.verification.nemesis.redis_faults import redis_round
+from tests.verification.nemesis.soak import check_memory, soak_round
+from tests.verification.nemesis.volumes import volumes_round
 
 STORAGES = ("journal", "sqlite")
 _POSITIONS_A_ROUND = 20

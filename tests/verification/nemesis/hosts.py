@@ -14,9 +14,9 @@ from pathlib import Path
 from typing import IO
 
 from redpaxos.cli.demo.redis_server import end_child, start_child
-from tests.nemesis.wire import Weather
+from tests.verification.nemesis.wire import Weather
 
-REPOSITORY = Path(__file__).parents[2]
+REPOSITORY = Path(__file__).parents[3]
 _NETWORK = "10.77.0"
 _TIMEOUT_SECONDS = 5.0
 NEEDS = ("ip", "tc", "iptables", "nsenter", "network namespaces")
@@ -114,7 +114,7 @@ class Hosts:
                 self._holders[name] = holder
                 assert said.readline() == b"held\n", "no network namespace can be made here"
         ends = [f"{self._holders[name].pid}:{self.address(name)}" for name in self.names]
-        command = [sys.executable, "-m", "tests.nemesis.wire", *ends]
+        command = [sys.executable, "-m", "tests.verification.nemesis.wire", *ends]
         self._wire = subprocess.Popen(command, cwd=REPOSITORY, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
         assert _file(self._wire.stdout).readline() == "ready\n", "the wire did not start"
 

@@ -22,8 +22,8 @@ from redpaxos.locks import LOCKS
 from redpaxos.simulation.linearizability.check import NotLinearizable, check
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome, write_history
 from redpaxos.simulation.linearizability.page import history_page
-from tests.histories import DECREE, KV, LOG, MODELS, contradictions
-from tests.integration.cluster import Cluster
+from tests.helpers.cluster import Cluster
+from tests.helpers.histories import DECREE, KV, LOG, MODELS, contradictions
 
 _READ_SECONDS = 20.0
 _PAGE_SECONDS = 5.0

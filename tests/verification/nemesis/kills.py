@@ -3,8 +3,8 @@
 from pathlib import Path
 from random import Random
 
-from tests.nemesis.arena import Arena, Round, victims_of
-from tests.nemesis.crowd import Crowds
+from tests.verification.nemesis.arena import Arena, Round, victims_of
+from tests.verification.nemesis.crowd import Crowds
 
 BACK_AFTER_KILL_SECONDS = 15.0
 """A killed node is a process that has to start again, on a machine that may be busy."""
@@ -17,7 +17,9 @@ WHO = ("leader", "follower", "two", "leader", "all")
 def kill_round(seed: int, kill_count: int, directory: Path, node_count: int = 3) -> Round:
     """Kill at least `kill_count` nodes with SIGKILL, freeze some in between, and finally kill all."""
     chance = Random(seed)
-    with Arena("kills", seed, directory, node_count=node_count, client_module="tests.nemesis.publishers") as arena:
+    with Arena(
+        "kills", seed, directory, node_count=node_count, client_module="tests.verification.nemesis.publishers"
+    ) as arena:
         killed, turn = node_count, 0
         while killed < kill_count:
             arena.chronicle.await_more(_BETWEEN, BACK_AFTER_KILL_SECONDS)

@@ -1,6 +1,6 @@
 """One run of a single-node cluster, with production actors and real stores, for fault injection at each system call.
 
-    python -m tests.nemesis.life DIRECTORY STORAGE DESCRIPTOR
+    python -m tests.verification.nemesis.life DIRECTORY STORAGE DESCRIPTOR
 
 It opens its stores, commits values and decrees, and closes the stores. It reports every message that it sends, and
 finally how it ended, as JSON lines on a socket. With one thread and a virtual clock, every run makes the same system

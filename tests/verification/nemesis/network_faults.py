@@ -4,8 +4,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import Random
 
-from tests.nemesis.arena import BACK_SECONDS, Arena, Round, victims_of
-from tests.nemesis.hosts import INBOUND, OUTBOUND
+from tests.verification.nemesis.arena import BACK_SECONDS, Arena, Round, victims_of
+from tests.verification.nemesis.hosts import INBOUND, OUTBOUND
 
 _BETWEEN = 10
 # The unaffected hosts have this long for one more write while the fault lasts.

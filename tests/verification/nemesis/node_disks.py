@@ -9,8 +9,8 @@ from pathlib import Path
 from random import Random
 
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome
-from tests.nemesis.arena import Arena, Round, victims_of
-from tests.nemesis.disk_faults import CALLS
+from tests.verification.nemesis.arena import Arena, Round, victims_of
+from tests.verification.nemesis.disk_faults import CALLS
 
 _BETWEEN = 20
 _BACK_SECONDS = 15.0

@@ -1,6 +1,6 @@
 """A client process that sends all kinds of requests from several threads, and records their results.
 
-    python -m tests.nemesis.player URL CLUSTER MEMBERS NAME SEED
+    python -m tests.verification.nemesis.player URL CLUSTER MEMBERS NAME SEED
 
 Every operation is two lines of JSON on standard output, [number, operation]: one when it is invoked, as unknown, and
 one when it has ended. The end of standard input ends the process.
@@ -22,7 +22,7 @@ from redpaxos.client import Client
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, UndecidedError
 from redpaxos.locks import Lock
 from redpaxos.simulation.linearizability.history import Input, Operation, Output, RecordedOutcome
-from tests.histories import DECREE, KV, LOCK, LOG
+from tests.helpers.histories import DECREE, KV, LOCK, LOG
 
 _HOT_KEYS = 4
 _DECREE_NANOSECONDS = 300_000_000

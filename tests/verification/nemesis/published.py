@@ -2,7 +2,7 @@
 
 A second publisher appends to streams, whose versions must survive the kills and the trims.
 
-Run it as `python -m tests.nemesis.published [KILLS [FILE [SEED]]]`.
+Run it as `python -m tests.verification.nemesis.published [KILLS [FILE [SEED]]]`.
 """
 
 import json
@@ -16,10 +16,10 @@ from tempfile import TemporaryDirectory
 
 import redis
 
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.nemesis.published_streams import StreamPublisher
-from tests.parts import Ended, parse_arguments, work_off
-from tests.servers import RedisServer
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.parts import Ended, parse_arguments, work_off
+from tests.helpers.servers import RedisServer
+from tests.verification.nemesis.published_streams import StreamPublisher
 
 KILLS_PER_CLUSTER = 10
 

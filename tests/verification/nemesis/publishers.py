@@ -13,8 +13,8 @@ import time
 import redis
 
 from redpaxos.simulation.linearizability.history import RecordedOutcome
-from tests.histories import LOG
-from tests.nemesis.player import CAST, Player, Table, main
+from tests.helpers.histories import LOG
+from tests.verification.nemesis.player import CAST, Player, Table, main
 
 _RETRY_SECONDS = 0.3
 _PAUSE_SECONDS = 0.1

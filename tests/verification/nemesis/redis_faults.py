@@ -4,8 +4,8 @@ from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
-from tests.nemesis.arena import BACK_SECONDS, REDIS, Arena, Round
-from tests.nemesis.hosts import INBOUND, OUTBOUND
+from tests.verification.nemesis.arena import BACK_SECONDS, REDIS, Arena, Round
+from tests.verification.nemesis.hosts import INBOUND, OUTBOUND
 
 _BETWEEN = 10
 

@@ -18,10 +18,10 @@ from msgspec import Struct
 from redpaxos.client import Client
 from redpaxos.kv import Put
 from redpaxos.paxos.machines.kv.messages import KeyValueResult
-from tests.nemesis.arena import BACK_SECONDS, REDIS, Arena, Round, victims_of
-from tests.nemesis.kills import BACK_AFTER_KILL_SECONDS, freeze
-from tests.nemesis.network_faults import NETWORK_FAULTS, WHO, inject
-from tests.nemesis.redis_faults import FAULTS
+from tests.verification.nemesis.arena import BACK_SECONDS, REDIS, Arena, Round, victims_of
+from tests.verification.nemesis.kills import BACK_AFTER_KILL_SECONDS, freeze
+from tests.verification.nemesis.network_faults import NETWORK_FAULTS, WHO, inject
+from tests.verification.nemesis.redis_faults import FAULTS
 
 NODE_COUNT = 5
 _SPARED_COUNT = 2

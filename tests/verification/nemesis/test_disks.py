@@ -4,10 +4,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.nemesis.disk_faults import ERRORS, FAILURES, Position, forgotten, strike, syncs_of_directory
-from tests.nemesis.engines import STORAGES, each_position_round, positions_round
-from tests.nemesis.life import run_and_report
-from tests.nemesis.node_disks import failing_disk_round, full_disk_round
+from tests.verification.nemesis.disk_faults import ERRORS, FAILURES, Position, forgotten, strike, syncs_of_directory
+from tests.verification.nemesis.engines import STORAGES, each_position_round, positions_round
+from tests.verification.nemesis.life import run_and_report
+from tests.verification.nemesis.node_disks import failing_disk_round, full_disk_round
 
 pytestmark = [pytest.mark.processes, pytest.mark.needs("strace"), pytest.mark.timeout(240)]
 
@@ -27,9 +27,11 @@ def test_a_disk_fault_at_any_call_stops_the_node_with_a_reason_and_loses_nothing
 def test_each_position_is_tried_with_each_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """Two rounds of one call: the first two of a run, none left out and none twice, on both kinds of store."""
     lives = {"journal": [("write", 1), ("fsync", 1), ("write", 2)], "sqlite": [("fsync", 1), ("fsync", 2)]}
-    monkeypatch.setattr("tests.nemesis.engines.calls_of_life", lambda storage, directory: lives[storage])
-    monkeypatch.setattr("tests.nemesis.engines.strike_in_new_directory", lambda position, storage, directory: "stopped")
-    monkeypatch.setattr("tests.nemesis.engines._CALLS_A_ROUND", 1)
+    monkeypatch.setattr("tests.verification.nemesis.engines.calls_of_life", lambda storage, directory: lives[storage])
+    monkeypatch.setattr(
+        "tests.verification.nemesis.engines.strike_in_new_directory", lambda position, storage, directory: "stopped"
+    )
+    monkeypatch.setattr("tests.verification.nemesis.engines._CALLS_A_ROUND", 1)
     rounds = [each_position_round(number, seed=0, directory=tmp_path / str(number), count=1) for number in range(2)]
     struck = [(fault.target, fault.kind) for done in rounds for fault in done.faults]
     wanted = [

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from tests.nemesis.hosts import INBOUND, NEEDS, OUTBOUND, Hosts
+from tests.verification.nemesis.hosts import INBOUND, NEEDS, OUTBOUND, Hosts
 
 pytestmark = [pytest.mark.processes, pytest.mark.prove, pytest.mark.needs(*NEEDS)]
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from redpaxos.kv import Change, Item
 from redpaxos.simulation.linearizability.history import Input, Operation, Output, RecordedOutcome
-from tests.nemesis.judge import Evidence, complaints
+from tests.verification.nemesis.judge import Evidence, complaints
 
 
 def done(key: str, input: Input, output: Output, time: int) -> Operation:

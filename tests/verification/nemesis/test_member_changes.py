@@ -15,9 +15,9 @@ import pytest
 
 from redpaxos.admin.members.steps import MemberCommand
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
-from tests.cli.member_changes import FIVE, WAITS, await_voters
-from tests.integration.cluster import Cluster, eventually
-from tests.integration.load import Load, working
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.load import Load, working
+from tests.helpers.member_changes import FIVE, WAITS, await_voters
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.prove, pytest.mark.timeout(900)]
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from tests.nemesis.published import kill_under_publisher
+from tests.verification.nemesis.published import kill_under_publisher
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 

@@ -1,4 +1,5 @@
-"""Real nodes, a real server and real clients under the nemesis; `python -m tests.nemesis` does the same for hours.
+"""Real nodes, a real server and real clients under the nemesis; `python -m tests.verification.nemesis` does the same
+for hours.
 
 Each test takes some seconds, because it starts a cluster, faults last a while, and killed nodes start again.
 """
@@ -10,15 +11,15 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.cluster import eventually
-from tests.nemesis import duplicate_nodes, volumes
-from tests.nemesis.arena import Arena
-from tests.nemesis.hosts import NEEDS
-from tests.nemesis.judge import complaints, gather
-from tests.nemesis.kills import crowd_round, kill_count_of, kill_round
-from tests.nemesis.network_faults import NETWORK_FAULTS, network_round
-from tests.nemesis.redis_faults import FAULTS, redis_round
-from tests.nemesis.soak import soak_round
+from tests.helpers.cluster import eventually
+from tests.verification.nemesis import duplicate_nodes, volumes
+from tests.verification.nemesis.arena import Arena
+from tests.verification.nemesis.hosts import NEEDS
+from tests.verification.nemesis.judge import complaints, gather
+from tests.verification.nemesis.kills import crowd_round, kill_count_of, kill_round
+from tests.verification.nemesis.network_faults import NETWORK_FAULTS, network_round
+from tests.verification.nemesis.redis_faults import FAULTS, redis_round
+from tests.verification.nemesis.soak import soak_round
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.prove, pytest.mark.timeout(240)]
 

@@ -2,9 +2,9 @@
 
 import tempfile
 
-from tests.nemesis.__main__ import main
-from tests.nemesis.arena import Round
-from tests.nemesis.engines import ENGINES, Engine
+from tests.verification.nemesis.__main__ import main
+from tests.verification.nemesis.arena import Round
+from tests.verification.nemesis.engines import ENGINES, Engine
 
 
 def test_a_round_that_finds_something_fails_the_command_and_keeps_its_files(tmp_path, monkeypatch, capsys):

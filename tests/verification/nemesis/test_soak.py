@@ -4,8 +4,8 @@ import math
 
 import pytest
 
-from tests.nemesis.arena import Round
-from tests.nemesis.soak import MOST_GROWTH, Memory, check_memory
+from tests.verification.nemesis.arena import Round
+from tests.verification.nemesis.soak import MOST_GROWTH, Memory, check_memory
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,9 @@ from random import Random
 
 from redpaxos.admin.health import Health
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.cli.member_changes import REJOINS, WAITS, await_voters, listed, run
-from tests.integration.cluster import Cluster, eventually
-from tests.nemesis.arena import Arena, Round, victims_of
+from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.member_changes import REJOINS, WAITS, await_voters, listed, run
+from tests.verification.nemesis.arena import Arena, Round, victims_of
 
 _BETWEEN = 30
 _BACK_SECONDS = 15.0

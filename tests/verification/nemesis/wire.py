@@ -1,6 +1,6 @@
 """The wire between hosts: forwards IP packets between network namespaces, with delay, loss, duplication and reordering.
 
-    python -m tests.nemesis.wire PID:ADDRESS PID:ADDRESS ...
+    python -m tests.verification.nemesis.wire PID:ADDRESS PID:ADDRESS ...
 
 Each host, a process that holds a namespace, gets a TUN device with its address; the other ends are held here. This does
 what `tc netem` does, on kernels that have none. Orders are lines of JSON on standard input, and each is answered by a

@@ -1,7 +1,7 @@
 """Cut the power of whole clusters of real processes, and check that every acknowledged entry survives in order.
 
-Run it as `python -m tests.power [FAILURES [FILE [SEED]]]`. It needs 64-bit Linux with glibc, and a C compiler. The seed
-determines the load and the damage, but not the timing of the processes.
+Run it as `python -m tests.verification.power [FAILURES [FILE [SEED]]]`. It needs 64-bit Linux with glibc, and a C
+compiler. The seed determines the load and the damage, but not the timing of the processes.
 """
 
 import sys
@@ -9,9 +9,9 @@ from argparse import ArgumentParser
 from functools import partial
 from itertools import cycle, product
 
-from tests.needs import is_there
-from tests.parts import parse_arguments, spans, work_off
-from tests.power.failures import LAYOUTS, control, part
+from tests.helpers.needs import is_there
+from tests.helpers.parts import parse_arguments, spans, work_off
+from tests.verification.power.failures import LAYOUTS, control, part
 
 FAILURES_PER_CLUSTER = 10
 

@@ -16,11 +16,11 @@ from tempfile import TemporaryDirectory
 import redis
 
 from redpaxos.errors import RedpaxosError
-from tests.integration.cluster import MEMBERS, Cluster, eventually
-from tests.parts import Ended
-from tests.power.disk import Disk, Operation, Survival
-from tests.power.load import RETENTION_ENTRIES, Load
-from tests.servers import RedisServer
+from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.parts import Ended
+from tests.helpers.servers import RedisServer
+from tests.verification.power.disk import Disk, Operation, Survival
+from tests.verification.power.load import RETENTION_ENTRIES, Load
 
 LAYOUTS = {
     "full nodes": dict.fromkeys(MEMBERS, "acceptor,proposer,learner"),
@@ -70,7 +70,7 @@ class Machines:
             "POWER_RECORD": self.disks[node].record,
             "POWER_AIM": self._aims.get(node, ""),
             "POWER_ARMED": self._armed,
-            "PYTHONPATH": f"{_HERE / 'small_stores'}{os.pathsep}{_HERE.parents[1]}",
+            "PYTHONPATH": f"{_HERE / 'small_stores'}{os.pathsep}{_HERE.parents[2]}",
         }
         return ["env", *(f"{name}={value}" for name, value in variables.items())]
 

@@ -6,9 +6,9 @@ from random import Random
 from redis import Redis
 
 from redpaxos.client import Client
-from tests.integration.cluster import eventually
-from tests.nemesis.published import Publisher, check_logs
-from tests.nemesis.published_streams import StreamPublisher
+from tests.helpers.cluster import eventually
+from tests.verification.nemesis.published import Publisher, check_logs
+from tests.verification.nemesis.published_streams import StreamPublisher
 
 RETENTION_ENTRIES = 1500
 """More than the load appends between two checks, so every entry is checked after the failure that follows it."""

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from tests.power.disk import HEADER, Disk, Operation, Survival
+from tests.verification.power.disk import HEADER, Disk, Operation, Survival
 
 DIRECTORY, FILE = 3, 4
 

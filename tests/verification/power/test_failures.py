@@ -1,8 +1,8 @@
-"""A short run of `python -m tests.power`, and its negative control."""
+"""A short run of `python -m tests.verification.power`, and its negative control."""
 
 import pytest
 
-from tests.power.failures import fail_with_ignored_syncs, survive_failures
+from tests.verification.power.failures import fail_with_ignored_syncs, survive_failures
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes, pytest.mark.needs("Linux", "cc")]
 

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.values import Batch
-from tests.fuzz.values import draw
+from tests.verification.fuzz.values import draw
 
 
 def of_type(annotation):

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.quorum import Quorum, flexible, majority
-from tests.properties.messages import BALLOTS, NAMES
+from tests.verification.properties.messages import BALLOTS, NAMES
 
 MEMBERS = st.sets(st.text("abcdefg", min_size=1, max_size=2), min_size=1, max_size=6).map(sorted)
 

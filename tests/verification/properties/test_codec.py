@@ -13,7 +13,7 @@ from redpaxos.paxos.errors import InvariantViolation, MalformedError
 from redpaxos.paxos.messages.codec import WIRE_VERSION, Codec, Envelope
 from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.values import Batch
-from tests.properties.messages import BATCHES, ENVELOPES
+from tests.verification.properties.messages import BATCHES, ENVELOPES
 
 CODECS = [Codec("demo"), Codec("demo", b"secret")]
 UNSIGNED_HEADER = b"rp" + bytes((WIRE_VERSION, 0))

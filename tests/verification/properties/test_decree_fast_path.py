@@ -24,8 +24,8 @@ from redpaxos.paxos.requests.decrees import DEFERRED, REQUEST_TIMEOUT, DecreeBud
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, value_digest
+from tests.helpers.node_context import BLUE, RED, batch, context
 from tests.simulation.scripted.role_driver import FirstOwner
-from tests.unit.node_context import BLUE, RED, batch, context
 
 GROUP = decree_group("colour")
 FIRST, LATER = Ballot(0, "p1"), Ballot(1, "p2")

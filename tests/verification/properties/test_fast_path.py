@@ -65,8 +65,8 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command, OpenSession, Operations, Trim
 from tests.actors.fast_path_stage import CLIENT, LEARNER_CHANNEL, THRIFTY_TARGET, FastPathStage, LeaderStage
 from tests.actors.stage import CHANNELS, CODEC
-from tests.integration.machines import Sum
-from tests.unit.node_context import context, empty_store
+from tests.helpers.machines import Sum
+from tests.helpers.node_context import context, empty_store
 
 MACHINES = wrapping_classes((*STANDARD_MACHINES, ("sum", Sum)))
 STEP_COUNT = 350

@@ -5,9 +5,9 @@ from collections import Counter
 import pytest
 
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.properties.classes.comparing import AUDIT, CALLS, Comparison, draw, failure_of, report
-from tests.properties.classes.remote import run_in
-from tests.properties.classes.sources import TABLES
+from tests.verification.properties.classes.comparing import AUDIT, CALLS, Comparison, draw, failure_of, report
+from tests.verification.properties.classes.remote import run_in
+from tests.verification.properties.classes.sources import TABLES
 
 pytestmark = pytest.mark.timeout(300)
 

@@ -30,8 +30,8 @@ from redpaxos.paxos.machines.kv.messages import (
     encode,
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
-from tests.releases import wheel_of
-from tests.unit.kv.lifetime_commands import NEW_COMMANDS
+from tests.helpers.releases import wheel_of
+from tests.paxos.machines.kv.lifetime_commands import NEW_COMMANDS
 
 
 @pytest.fixture(scope="module")

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from redpaxos.paxos.machines.kv.messages import Add, Append, ClaimFree, Delete, Free, Put, Range, appended_key, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.releases import CLAIM_RELEASE
-from tests.unit.kv.stores import UpgradedStore
+from tests.paxos.machines.kv.stores import UpgradedStore
 
 # Some of these sort between a key and its claims.
 keys = st.sampled_from(["a", "a-", "a/", "a/claim/", "ab", "b"])

@@ -24,7 +24,7 @@ from redpaxos.paxos.groups import LOG, decree_group, is_decree
 from redpaxos.paxos.messages.local import Expired, FindDecision, Propose, StartCampaign, StepDown
 from redpaxos.paxos.quorum import Quorum, majority
 from redpaxos.paxos.values import Command
-from tests.properties.world import ACCEPTOR_NAMES, PROPOSER_NAMES, World
+from tests.verification.properties.world import ACCEPTOR_NAMES, PROPOSER_NAMES, World
 
 THOROUGH = os.environ.get("REDPAXOS_HYPOTHESIS") == "thorough"
 NODES = st.sampled_from(ACCEPTOR_NAMES + PROPOSER_NAMES)

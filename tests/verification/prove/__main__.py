@@ -1,4 +1,4 @@
-"""The long verification run: `python -m tests.prove`, or `make prove`.
+"""The long verification run: `python -m tests.verification.prove`, or `make prove`.
 
 It takes many hours on two cores, or days with `--large`. It can be stopped at any time, and resumes where it left off.
 
@@ -24,9 +24,9 @@ import click
 import msgspec
 from msgspec import Struct
 
-from tests.parts import REPEAT, write_json
-from tests.prove.engines import ENGINES, LARGE_COUNTS, Engine
-from tests.prove.standing import ShowProgress, last_line, shown
+from tests.helpers.parts import REPEAT, write_json
+from tests.verification.prove.engines import ENGINES, LARGE_COUNTS, Engine
+from tests.verification.prove.standing import ShowProgress, last_line, shown
 
 _NAMES = [engine.name for engine in ENGINES]
 _LOOK_SECONDS = 0.5

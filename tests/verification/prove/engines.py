@@ -13,9 +13,9 @@ from pathlib import Path
 from msgspec import Struct
 
 from redpaxos.simulation.runs.campaign import Campaign
-from tests.mutations.ledger import LEAST_FOUND, read
-from tests.nemesis.engines import ENGINES as NEMESIS
-from tests.spec.__main__ import CASES, ENDING_CASE_COUNT
+from tests.verification.mutations.ledger import LEAST_FOUND, read
+from tests.verification.nemesis.engines import ENGINES as NEMESIS
+from tests.verification.spec.__main__ import CASES, ENDING_CASE_COUNT
 
 Command = list[str]
 
@@ -71,13 +71,13 @@ def _in_parts(name: str, unit: str, count: int, *module: str) -> Engine:
 
 
 def _nemesis(name: str, count: int) -> Engine:
-    return _in_parts(name, NEMESIS[name].unit, count, "tests.nemesis", name)
+    return _in_parts(name, NEMESIS[name].unit, count, "tests.verification.nemesis", name)
 
 
 def _crashes(count: int, directory: Path, seed: int) -> Command:
     """Return the command that corrupts `count` percent of the bytes, and tries that share of the seeds."""
     return _module(
-        "tests.storage.crashes",
+        "tests.actors.storage.crashes",
         "--percent",
         count,
         ceil(_CRASH_SEED_COUNT * count / 100),
@@ -88,7 +88,7 @@ def _crashes(count: int, directory: Path, seed: int) -> Command:
 
 def _properties(count: int, directory: Path, seed: int) -> Command:
     # The file is named by the count, because a test that has passed with fewer examples has to run again.
-    return _module("tests.prove.properties", count, directory / f"properties-{count}.txt", seed)
+    return _module("tests.verification.prove.properties", count, directory / f"properties-{count}.txt", seed)
 
 
 ENGINES = (
@@ -96,20 +96,22 @@ ENGINES = (
         "long-tests",
         "tests at most, of those that `make test` leaves out",
         1_000,
-        lambda count, directory, seed: _module("tests.prove.long_tests", count, directory / "long-tests.txt", seed),
+        lambda count, directory, seed: _module(
+            "tests.verification.prove.long_tests", count, directory / "long-tests.txt", seed
+        ),
     ),
     Engine("properties", "examples for each test with hypothesis", 500, _properties),
     _in_parts(
         "planted",
         "mutants that the general engines must still catch",
         max(LEAST_FOUND, len(read())),
-        "tests.prove.mutations",
+        "tests.verification.prove.mutations",
     ),
     _in_parts(
         "search",
         "states each of a decree and of a log of two slots, with the real roles",
         200_000,
-        "tests.prove.search",
+        "tests.verification.prove.search",
     ),
     _in_parts("graphs", "link graphs of five nodes", 300, "tests.simulation.link_graphs"),
     Engine("crashes", "per cent of 20,000 crash points of the stores, and of the bytes of small ones", 10, _crashes),
@@ -122,13 +124,23 @@ ENGINES = (
     _nemesis("redis", 6),
     _nemesis("network", 6),
     _nemesis("kills", 200),
-    _in_parts("published", "kills under publishers that repeat ids and use streams", 100, "tests.nemesis.published"),
-    _in_parts("power", "power failures of whole clusters of real processes", 120, "tests.power"),
+    _in_parts(
+        "published",
+        "kills under publishers that repeat ids and use streams",
+        100,
+        "tests.verification.nemesis.published",
+    ),
+    _in_parts("power", "power failures of whole clusters of real processes", 120, "tests.verification.power"),
     _nemesis("crowd", 120_000),
     _nemesis("soak", 10),
     # A shorter run cannot judge object counts. This one detects a leak of two objects per round, `--large` of one.
-    _in_parts("lasting", "minutes in which a process uses locks, watches and queue items", 20, "tests.prove.lasting"),
-    _in_parts("frames", "corrupted frames", 500_000, "tests.fuzz"),
+    _in_parts(
+        "lasting",
+        "minutes in which a process uses locks, watches and queue items",
+        20,
+        "tests.verification.prove.lasting",
+    ),
+    _in_parts("frames", "corrupted frames", 500_000, "tests.verification.fuzz"),
     _in_parts("port-streams", "byte streams for the gateway's parser", 500_000, "tests.gateway.searches", "streams"),
     _in_parts(
         "port-commands", "commands for the gateway and a real server", 60_000, "tests.gateway.searches", "commands"
@@ -157,7 +169,9 @@ ENGINES = (
         "model",
         "cases of the model, checked exhaustively by TLC",
         ENDING_CASE_COUNT,
-        lambda count, directory, seed: _module("tests.spec", "--kept", directory / "model.json", *CASES[:count]),
+        lambda count, directory, seed: _module(
+            "tests.verification.spec", "--kept", directory / "model.json", *CASES[:count]
+        ),
     ),
     _simulation("walk", "clusters on a random walk", 2_000),
 )

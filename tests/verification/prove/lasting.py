@@ -1,4 +1,4 @@
-"""`python -m tests.prove.lasting 60`: checks that an hour of locks, watches and queue items leaks nothing.
+"""`python -m tests.verification.prove.lasting 60`: checks that an hour of locks, watches and queue items leaks nothing.
 
 The load is light and paced, because leaks grow per use or over time. One client process runs against three real nodes.
 The first quarter of the run is warm-up, and the last quarter is compared with the second.
@@ -24,9 +24,9 @@ from asgiref.sync import sync_to_async
 
 import redpaxos.asyncio
 from redpaxos.client import Client
-from tests.integration.cluster import Cluster
-from tests.parts import Ended, parse_arguments, work_off
-from tests.servers import RedisServer
+from tests.helpers.cluster import Cluster
+from tests.helpers.parts import Ended, parse_arguments, work_off
+from tests.helpers.servers import RedisServer
 
 _ROUND_SECONDS = 1.0
 _ROUNDS_BETWEEN_WORDS = 30

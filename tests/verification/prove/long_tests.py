@@ -1,4 +1,4 @@
-"""`python -m tests.prove.long_tests 1000 FILE SEED`: run the tests marked `prove`.
+"""`python -m tests.verification.prove.long_tests 1000 FILE SEED`: run the tests marked `prove`.
 
 After an interruption, it resumes with the tests that are not listed in FILE.
 """
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.parts import REPEAT
+from tests.helpers.parts import REPEAT
 
 
 class LongTests:

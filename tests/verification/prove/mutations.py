@@ -1,13 +1,15 @@
-"""`python -m tests.prove.mutations 97 FILE`: checks that the general engines still catch the ledger's mutants."""
+"""`python -m tests.verification.prove.mutations 97 FILE`: checks that the general engines still catch the ledger's
+mutants.
+"""
 
 from argparse import ArgumentParser
 from functools import partial
 
 import click
 
-from tests.mutations.engines import SHARES, find
-from tests.mutations.ledger import read
-from tests.parts import Ended, parse_arguments, work_off
+from tests.helpers.parts import Ended, parse_arguments, work_off
+from tests.verification.mutations.engines import SHARES, find
+from tests.verification.mutations.ledger import read
 
 PATIENT_SHARES = (*SHARES, 4.0)
 """The last attempt gets four times the budget, because a seed produces a different run when the code changes."""
@@ -27,7 +29,9 @@ def find_again(name: str, *engines: str) -> Ended:
 def main() -> int:
     """Test the first mutants. Return 1 if one survived, or if the ledger has too few."""
     ledger = read()
-    given = parse_arguments(ArgumentParser(prog="python -m tests.prove.mutations", description=__doc__), len(ledger))
+    given = parse_arguments(
+        ArgumentParser(prog="python -m tests.verification.prove.mutations", description=__doc__), len(ledger)
+    )
     wrong_count = work_off(
         {name: partial(find_again, name, *ledger[name]) for name in list(ledger)[: given.count]}, given.kept
     )

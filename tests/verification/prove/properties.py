@@ -1,4 +1,4 @@
-"""`python -m tests.prove.properties 500 FILE SEED`: runs each hypothesis test with this many examples.
+"""`python -m tests.verification.prove.properties 500 FILE SEED`: runs each hypothesis test with this many examples.
 
 A test that sets its own number keeps it. After an interruption, it resumes with the tests that are not listed in FILE.
 """
@@ -6,7 +6,7 @@ A test that sets its own number keeps it. After an interruption, it resumes with
 import sys
 from pathlib import Path
 
-from tests.prove.long_tests import run_tests
+from tests.verification.prove.long_tests import run_tests
 
 if __name__ == "__main__":
     example_count, kept, seed, *tests = sys.argv[1:]

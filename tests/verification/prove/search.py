@@ -1,4 +1,4 @@
-"""`python -m tests.prove.search 1000000 FILE`: explores this many states of two cases, in parallel.
+"""`python -m tests.verification.prove.search 1000000 FILE`: explores this many states of two cases, in parallel.
 
 The cases are a decree and a log of two slots, both with the real roles. After an interruption, it resumes with the
 unfinished case. FILE holds the result of the other.
@@ -10,7 +10,7 @@ from pathlib import Path
 
 import click
 
-from tests.parts import Ended, work_off
+from tests.helpers.parts import Ended, work_off
 from tests.simulation.exhaustive.case import DECREE, LOG_OF_TWO
 from tests.simulation.exhaustive.search import search
 

@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.live import Live
 from rich.text import Text
 
-from tests.parts import REPEAT
+from tests.helpers.parts import REPEAT
 
 ShowProgress = Callable[[str], None]
 

@@ -9,14 +9,14 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
-from tests.mutations.catalogue.all import BY_NAME, EQUIVALENT
-from tests.mutations.mutant import mutated
-from tests.prove import __main__ as prove
-from tests.prove.engines import ENGINES, LARGE_COUNTS, Engine
-from tests.prove.lasting import ALLOWED_GROWTH, judge
-from tests.prove.mutations import find_again
-from tests.prove.search import look
-from tests.prove.standing import share
+from tests.verification.mutations.catalogue.all import BY_NAME, EQUIVALENT
+from tests.verification.mutations.mutant import mutated
+from tests.verification.prove import __main__ as prove
+from tests.verification.prove.engines import ENGINES, LARGE_COUNTS, Engine
+from tests.verification.prove.lasting import ALLOWED_GROWTH, judge
+from tests.verification.prove.mutations import find_again
+from tests.verification.prove.search import look
+from tests.verification.prove.standing import share
 
 SEED = 1
 
@@ -142,7 +142,7 @@ def test_a_counterexample_is_reported_with_a_readable_sequence_diagram() -> None
 def test_a_mutant_that_no_engine_catches_any_more_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Uses a harmless change as the mutant."""
     monkeypatch.setitem(BY_NAME, "harmless", EQUIVALENT[0])
-    monkeypatch.setattr("tests.prove.mutations.PATIENT_SHARES", (0.005,))
+    monkeypatch.setattr("tests.verification.prove.mutations.PATIENT_SHARES", (0.005,))
     assert find_again("harmless", "simulation").is_wrong
 
 

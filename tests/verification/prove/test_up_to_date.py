@@ -13,9 +13,9 @@ import pytest
 from click.testing import CliRunner
 
 from redpaxos.cli import cli
-from tests.prove.engines import ENGINES
+from tests.verification.prove.engines import ENGINES
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 
 
 def work_of_module(module, arguments):
@@ -32,9 +32,9 @@ def work_of_module(module, arguments):
 
     with (
         patch("sys.argv", [module, *arguments]),
-        patch("tests.parts.side_by_side", note_parts),
+        patch("tests.helpers.parts.side_by_side", note_parts),
         patch("pytest.main", note_tests),
-        patch("tests.needs.is_there", return_value=True),
+        patch("tests.helpers.needs.is_there", return_value=True),
         # The engines assume that the process is their own.
         patch.dict("os.environ"),
         patch("multiprocessing.set_start_method"),

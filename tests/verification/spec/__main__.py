@@ -1,4 +1,4 @@
-"""Check the large cases of the model, or the named ones: python -m tests.spec [--kept FILE] [NAME ...].
+"""Check the large cases of the model, or the named ones: python -m tests.verification.spec [--kept FILE] [NAME ...].
 
 The last two have never been searched to completion; Rounds has over 30 million states. After an interruption, the
 search skips the cases recorded in FILE, and resumes the current case from TLC's last checkpoint next to FILE.
@@ -12,8 +12,8 @@ from pathlib import Path
 
 import click
 
-from tests.parts import Ended, work_off
-from tests.spec.tlc import LONG, SPEC, check
+from tests.helpers.parts import Ended, work_off
+from tests.verification.spec.tlc import LONG, SPEC, check
 
 CASES = ("Newcomers", "SameNameTwice", "Seats", "Rounds", "Pages")
 ENDING_CASE_COUNT = 3
@@ -27,7 +27,7 @@ def main() -> int:
 
     The cases run sequentially, because TLC uses all cores.
     """
-    parser = argparse.ArgumentParser(prog="python -m tests.spec", description=__doc__)
+    parser = argparse.ArgumentParser(prog="python -m tests.verification.spec", description=__doc__)
     parser.add_argument("names", nargs="*", default=CASES)
     parser.add_argument("--kept", type=Path)
     arguments = parser.parse_args()

@@ -11,7 +11,7 @@ from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.world.cluster import PRODUCTION, Actors
 from redpaxos.simulation.world.network import Endpoint
-from tests.spec.validation import Shape
+from tests.verification.spec.validation import Shape
 
 
 def plan_of(seed: int, *, event_bound: float = 1.5) -> Plan | None:

@@ -4,7 +4,7 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.spec.tlc import SPEC, check
+from tests.verification.spec.tlc import SPEC, check
 
 pytestmark = [pytest.mark.needs("java"), pytest.mark.prove, pytest.mark.timeout(600)]
 

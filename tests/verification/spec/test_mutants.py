@@ -6,7 +6,7 @@
 import pytest
 from msgspec import Struct
 
-from tests.spec.tlc import check
+from tests.verification.spec.tlc import check
 
 pytestmark = [pytest.mark.needs("java"), pytest.mark.timeout(300)]
 

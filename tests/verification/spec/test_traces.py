@@ -20,14 +20,14 @@ from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.codec import Codec, Envelope
 from redpaxos.paxos.values import Command
 from redpaxos.simulation.scenarios.plan import Plan
-from tests.histories import Chronicle
-from tests.integration.cluster import MEMBERS, Cluster
-from tests.mutations.catalogue.all import BY_NAME
-from tests.mutations.mutant import mutated
-from tests.servers import RedisServer
-from tests.spec.simulated import plan_of, said, shape_of
-from tests.spec.validation import Shape, refusals
-from tests.spec.wire import Event, events_of
+from tests.helpers.cluster import MEMBERS, Cluster
+from tests.helpers.histories import Chronicle
+from tests.helpers.servers import RedisServer
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
+from tests.verification.spec.simulated import plan_of, said, shape_of
+from tests.verification.spec.validation import Shape, refusals
+from tests.verification.spec.wire import Event, events_of
 
 pytestmark = [pytest.mark.needs("java"), pytest.mark.timeout(600)]
 

@@ -14,7 +14,7 @@ from msgspec import Struct
 
 from redpaxos.simulation.runs.campaign import core_count
 
-SPEC = Path(__file__).resolve().parent.parent.parent / "docs" / "spec"
+SPEC = Path(__file__).resolve().parents[3] / "docs" / "spec"
 
 # Most runs finish before the second JIT compiler pays off.
 SHORT = ("-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1")

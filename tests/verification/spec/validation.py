@@ -7,8 +7,8 @@ from collections.abc import Sequence
 from msgspec import Struct
 
 from redpaxos.paxos.quorum import majority
-from tests.spec.tlc import check
-from tests.spec.wire import Event, Names
+from tests.verification.spec.tlc import check
+from tests.verification.spec.wire import Event, Names
 
 _LINE = ",\n    "
 _HAPPENED = re.compile(r'<<"HAPPENED", (\d+), (\d+)>>')

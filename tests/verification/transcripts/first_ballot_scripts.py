@@ -1,7 +1,7 @@
 """Scripted schedules of a decree whose first ballot needs no phase 1."""
 
 from tests.simulation.scripted.scripted_cluster import ScriptedCluster
-from tests.transcripts.decree_scripts import COLOUR
+from tests.verification.transcripts.decree_scripts import COLOUR
 
 
 def a_first_ballot_needs_no_phase_1() -> ScriptedCluster:

@@ -4,10 +4,10 @@ from collections.abc import Callable
 from pathlib import Path
 
 from tests.simulation.scripted.scripted_cluster import ScriptedCluster
-from tests.transcripts import decree_scripts as decree
-from tests.transcripts import first_ballot_scripts as first
-from tests.transcripts import log_scripts as log
-from tests.transcripts import store_scripts as store
+from tests.verification.transcripts import decree_scripts as decree
+from tests.verification.transcripts import first_ballot_scripts as first
+from tests.verification.transcripts import log_scripts as log
+from tests.verification.transcripts import store_scripts as store
 
 Script = Callable[[], ScriptedCluster]
 LADDERS = Path(__file__).parent / "ladders"
@@ -18,7 +18,7 @@ NO_TRAP: tuple[Script, ...] = (
     log.a_leader_needs_one_phase_a_slot,
     log.an_admitted_store_takes_part_again_at_once,
 )
-# Each script has a mutant in tests/mutations that fails it.
+# Each script has a mutant in tests/verification/mutations that fails it.
 TRAPS: tuple[Script, ...] = (
     first.a_first_ballot_is_never_used_twice,
     decree.a_round_is_never_used_twice,

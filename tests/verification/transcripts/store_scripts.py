@@ -3,7 +3,7 @@
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import CompareAndSet, Condition, Delete, Put, Subject, Transaction
 from tests.simulation.scripted.scripted_cluster import ScriptedCluster
-from tests.transcripts.log_scripts import elect
+from tests.verification.transcripts.log_scripts import elect
 
 
 def _write(cluster: ScriptedCluster, client: str, leader: str, value: str) -> None:

@@ -1,12 +1,13 @@
-"""One readable schedule for each well-known Paxos bug: the real roles pass, and mutants fail (tests/mutations).
+"""One readable schedule for each well-known Paxos bug: the real roles pass, and mutants fail
+(tests/verification/mutations).
 
-Each script's sequence diagram is stored under ladders/ for people to read. `python -m tests.transcripts.write`
-regenerates them after a change.
+Each script's sequence diagram is stored under ladders/ for people to read.
+`python -m tests.verification.transcripts.write` regenerates them after a change.
 """
 
 import pytest
 
-from tests.transcripts.scripts import LADDERS, SCRIPTS, Script
+from tests.verification.transcripts.scripts import LADDERS, SCRIPTS, Script
 
 
 @pytest.mark.parametrize("script", SCRIPTS, ids=lambda script: script.__name__)

@@ -1,6 +1,6 @@
-"""Regenerate the sequence diagrams of all scripts: python -m tests.transcripts.write."""
+"""Regenerate the sequence diagrams of all scripts: python -m tests.verification.transcripts.write."""
 
-from tests.transcripts.scripts import LADDERS, SCRIPTS
+from tests.verification.transcripts.scripts import LADDERS, SCRIPTS
 
 
 def write_all() -> None:

@@ -1,4 +1,7 @@
-"""Try the crash points of COUNT seeds, and damage small stores: `python -m tests.storage.crashes 6 FILE SEED`."""
+"""Try the crash points of COUNT seeds, and damage small stores.
+
+Run it as `python -m tests.actors.storage.crashes 6 FILE SEED`.
+"""
 
 from argparse import ArgumentParser
 from collections.abc import Iterator
@@ -7,10 +10,10 @@ from functools import partial
 from pathlib import Path
 from tempfile import TemporaryDirectory, mkdtemp
 
-from tests.parts import Ended, Part, parse_arguments, work_off
-from tests.storage.crashes.damage import damages, do_damage, moments
-from tests.storage.crashes.points import enumerate_points
-from tests.storage.crashes.recording import record
+from tests.actors.storage.crashes.damage import damages, do_damage, moments
+from tests.actors.storage.crashes.points import enumerate_points
+from tests.actors.storage.crashes.recording import record
+from tests.helpers.parts import Ended, Part, parse_arguments, work_off
 
 RUNS_FOR_POINTS = ("journal", "sqlite", "converted")
 RUNS_FOR_DAMAGE = ("small-journal", "small-sqlite")
@@ -54,7 +57,7 @@ def _memory() -> Iterator[Path]:
 
 def main() -> int:
     """Run all checks, and return 1 if any failed."""
-    parser = ArgumentParser(prog="python -m tests.storage.crashes", description=__doc__)
+    parser = ArgumentParser(prog="python -m tests.actors.storage.crashes", description=__doc__)
     parser.add_argument("--percent", type=int, default=100, help="how many of a hundred bytes to damage (default: all)")
     given = parse_arguments(parser, 1)
     seed, shifts = given.seed, range(min(given.percent, STRIDE))

@@ -12,11 +12,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.storage.crashes.disk import Disk, Files
-from tests.storage.crashes.opening import Opener
-from tests.storage.crashes.points import Known, expected_answers
-from tests.storage.crashes.recording import Event, Printed
-from tests.storage.crashes.workload import NAME, RUNS
+from tests.actors.storage.crashes.disk import Disk, Files
+from tests.actors.storage.crashes.opening import Opener
+from tests.actors.storage.crashes.points import Known, expected_answers
+from tests.actors.storage.crashes.recording import Event, Printed
+from tests.actors.storage.crashes.workload import NAME, RUNS
 
 _GUARD = f"{NAME}-guard"
 

@@ -8,7 +8,7 @@ It keeps a sector of 512 bytes completely or not at all.
 from collections.abc import Callable, Iterator
 from random import Random
 
-from tests.storage.crashes.recording import Create, Cut, Event, Move, Remove, Sync, Write
+from tests.actors.storage.crashes.recording import Create, Cut, Event, Move, Remove, Sync, Write
 
 _SECTOR_BYTES = 512
 

@@ -10,9 +10,9 @@ from unittest.mock import patch
 
 from redpaxos.actors.storage import database
 from redpaxos.actors.storage.base import StorageError, StoreDamagedError, StoreMismatchError
-from tests.storage.crashes import storage_mutants
-from tests.storage.crashes.disk import Files
-from tests.storage.crashes.workload import NAME, Run, answers, open_store
+from tests.actors.storage.crashes import storage_mutants
+from tests.actors.storage.crashes.disk import Files
+from tests.actors.storage.crashes.workload import NAME, Run, answers, open_store
 
 # A small filter is enough for the few names of a run, and is made quickly.
 _FILTER_BITS = 1 << 16

@@ -14,10 +14,10 @@ from random import Random
 from typing import NamedTuple
 
 from redpaxos.actors.storage.memory import MemoryStorage
-from tests.storage.crashes.disk import STYLES, Disk, Files
-from tests.storage.crashes.opening import Found, Opener
-from tests.storage.crashes.recording import Event, Printed
-from tests.storage.crashes.workload import RUNS, Run, answers, batch
+from tests.actors.storage.crashes.disk import STYLES, Disk, Files
+from tests.actors.storage.crashes.opening import Found, Opener
+from tests.actors.storage.crashes.recording import Event, Printed
+from tests.actors.storage.crashes.workload import RUNS, Run, answers, batch
 
 
 class Known(NamedTuple):

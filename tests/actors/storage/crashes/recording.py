@@ -7,9 +7,9 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from tests.storage.crashes.workload import RUNS
+from tests.actors.storage.crashes.workload import RUNS
 
-_REPOSITORY = Path(__file__).parents[3]
+_REPOSITORY = Path(__file__).parents[4]
 _CALLS = "openat,write,pwrite64,pwritev,pwritev2,fsync,fdatasync,ftruncate,unlink,rename"
 # Complete values in hexadecimal.
 _STRACE = ("strace", "-f", "-y", "-xx", "-s", str(1 << 26), "-e", f"trace={_CALLS}")
@@ -75,7 +75,7 @@ def record(directory: Path, run: str, seed: int, mutant: str = "") -> list[Event
         command = [
             sys.executable,
             "-m",
-            "tests.storage.crashes.workload",
+            "tests.actors.storage.crashes.workload",
             str(place),
             f"{run}/{number}",
             str(seed),

@@ -1,6 +1,6 @@
 """Write to a store for a recording, as one incarnation of a node with an acceptor and a learner.
 
-    python -m tests.storage.crashes.workload DIRECTORY RUN/INCARNATION SEED [MUTANT]
+    python -m tests.actors.storage.crashes.workload DIRECTORY RUN/INCARNATION SEED [MUTANT]
 
 It prints a line when the store is open, and before and after each write. The seed and the write's number determine the
 records, so that the reader of a recording knows them too.
@@ -36,7 +36,7 @@ from redpaxos.paxos.storage.records import (
     Truncated,
     Voted,
 )
-from tests.storage.crashes import storage_mutants
+from tests.actors.storage.crashes import storage_mutants
 
 NAME = "acceptor.sqlite3"
 GROUPS = ("log", "decree:a", "decree:b")

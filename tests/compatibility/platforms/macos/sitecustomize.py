@@ -1,6 +1,6 @@
 """Simulate macOS in every Python process that has this directory on its PYTHONPATH:
 
-    PYTHONPATH=$PWD/tests/platforms/macos make test
+    PYTHONPATH=$PWD/tests/compatibility/platforms/macos make test
 
 The kernel and all other programs are still those of Linux.
 """

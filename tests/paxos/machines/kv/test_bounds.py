@@ -15,7 +15,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Transaction,
     decode_result,
 )
-from tests.unit.kv.stores import Store, filled
+from tests.paxos.machines.kv.stores import Store, filled
 
 VALUE = b"1234567"
 # The size of an item with a one-character key and this value.

@@ -27,7 +27,7 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_result,
 )
 from redpaxos.paxos.releases import CLAIM_RELEASE
-from tests.unit.kv.stores import Store, UpgradedStore
+from tests.paxos.machines.kv.stores import Store, UpgradedStore
 
 
 def keys_in(answer):

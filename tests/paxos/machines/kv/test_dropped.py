@@ -6,7 +6,7 @@ from hypothesis import strategies as st
 
 from redpaxos.paxos.machines.kv import dropped
 from redpaxos.paxos.machines.kv.messages import Change, Changed, Changes, Delete, Put, Transaction, encode
-from tests.unit.kv.stores import WatchedStore, decoded
+from tests.paxos.machines.kv.stores import WatchedStore, decoded
 
 
 def changes(store, prefix, revision, skip=0, limit=1000):

@@ -28,7 +28,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.kv.traits import written_bytes
-from tests.unit.kv.lifetime_commands import BRIEF, NEW_COMMANDS
+from tests.paxos.machines.kv.lifetime_commands import BRIEF, NEW_COMMANDS
 
 
 def do(store, *commands):

@@ -35,7 +35,7 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.paxos.machines.kv.quota import SLOT_GROWTH_BYTES
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.values import MAX_OPERATION_COUNT
-from tests.unit.kv.stores import Store
+from tests.paxos.machines.kv.stores import Store
 
 VALUE = b"x" * 43
 # The size of a one-character key with this value.

@@ -33,7 +33,7 @@ from redpaxos.paxos.machines.kv.messages import (
     encode,
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
-from tests.unit.kv.stores import Store, filled
+from tests.paxos.machines.kv.stores import Store, filled
 
 
 def result_of(command: KeyValueCommand) -> KeyValueResult:

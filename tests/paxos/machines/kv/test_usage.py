@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.paxos.machines.kv.messages import Delete, GetUsage, PrefixUsage, Put, encode
 from redpaxos.paxos.machines.kv.usage import SCANNED_COUNT
-from tests.unit.kv.stores import filled
+from tests.paxos.machines.kv.stores import filled
 
 
 @pytest.mark.parametrize(

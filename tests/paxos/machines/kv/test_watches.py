@@ -6,7 +6,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redpaxos.paxos.machines.kv.messages import Change, Changed, Changes, Get, encode
-from tests.unit.kv.stores import WatchedStore, decoded
+from tests.paxos.machines.kv.stores import WatchedStore, decoded
 
 KEYS = ("a", "ab", "abc", "b", "ba", "")
 

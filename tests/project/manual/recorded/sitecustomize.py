@@ -10,7 +10,7 @@ import redpaxos.asyncio
 import redpaxos.client
 import redpaxos.node  # Its annotations need Client as a class, and a node's own clients are not recorded.
 from redpaxos.simulation.linearizability.history import write_history
-from tests.histories import Chronicle
+from tests.helpers.histories import Chronicle
 
 _chronicle = Chronicle()
 

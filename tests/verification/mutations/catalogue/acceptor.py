@@ -1,9 +1,9 @@
 """Acceptor mutants: the acceptor forgets state, or votes against its promise."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-UNIT = "tests/unit/consensus/test_acceptor.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
+UNIT = "tests/paxos/consensus/test_acceptor.py::"
+SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -214,6 +214,6 @@ MUTANTS = (
         "first.last_slot + 1 != second.first_slot",
         "first.last_slot + 1 > second.first_slot",
         "PMS 2.2: a vote is for one proposal",
-        "tests/actors/test_framing.py::test_acknowledgements_are_not_merged_across_gaps_ballots_groups_and_other_messages",
+        "tests/actors/outgoing/test_framing.py::test_acknowledgements_are_not_merged_across_gaps_ballots_groups_and_other_messages",
     ),
 )

@@ -1,8 +1,8 @@
 """Mutants for new stores: a node that participates too early may have lost state that others rely on."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-_ADMISSION = "tests/unit/membership/test_admission.py::"
+_ADMISSION = "tests/paxos/membership/test_admission.py::"
 _FORGOTTEN = "PMS 2.5: a forgotten promise breaks Paxos"
 
 MUTANTS = (
@@ -12,7 +12,7 @@ MUTANTS = (
         "self._admission.is_admitted",
         "True",
         _FORGOTTEN,
-        "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script[an_empty_disk_is_not_admitted]",
+        "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script[an_empty_disk_is_not_admitted]",
         "agreement: slot 0 has two chosen values",
     ),
     Mutant(
@@ -61,6 +61,6 @@ MUTANTS = (
         "_CAMPAIGNING if receiver == ACCEPTOR_STORE else _LEADING",
         "_LEADING",
         _FORGOTTEN,
-        "tests/actors/test_peers.py::test_an_acceptor_remembers_a_proposers_store_when_it_promises_and_not_before",
+        "tests/actors/cycles/test_peers.py::test_an_acceptor_remembers_a_proposers_store_when_it_promises_and_not_before",
     ),
 )

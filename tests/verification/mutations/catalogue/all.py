@@ -1,6 +1,6 @@
 """All mutants, by name."""
 
-from tests.mutations.catalogue import (
+from tests.verification.mutations.catalogue import (
     acceptor,
     admission,
     appends,
@@ -42,8 +42,8 @@ from tests.mutations.catalogue import (
     truncation,
     waiting,
 )
-from tests.mutations.catalogue.equivalent import EQUIVALENT
-from tests.mutations.catalogue.pairs import PAIRS
+from tests.verification.mutations.catalogue.equivalent import EQUIVALENT
+from tests.verification.mutations.catalogue.pairs import PAIRS
 
 MUTANTS = (
     *acceptor.MUTANTS,

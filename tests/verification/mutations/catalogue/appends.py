@@ -1,6 +1,6 @@
 """Mutants for conditional, batched and ordered appends. The simulator's checkers catch all of them."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 SIMULATED = "tests/simulation/test_appends.py::test_every_kind_of_append_is_executed_and_gets_a_correct_response"
 

@@ -1,8 +1,8 @@
 """Broadcaster mutants: it announces a value that was not decided at its ballot, or omits one that was."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-UNIT = "tests/unit/consensus/test_decision_broadcaster.py::"
+UNIT = "tests/paxos/consensus/test_decision_broadcaster.py::"
 
 MUTANTS = (
     Mutant(

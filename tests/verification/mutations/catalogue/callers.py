@@ -1,6 +1,6 @@
 """Mutants between a caller and its client's thread: a claim outlives its caller, or goes to another caller."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 SCENES = "tests/simulation/test_scenes.py::"
 FLOWS = "tests/locks/test_flows.py::"

@@ -1,9 +1,9 @@
 """Mutants for the running hash of the log, and for the checksums of keys and classes."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-LOG = "tests/unit/replica/test_log_digest.py::"
-STATE = "tests/unit/replica/test_state_check.py::"
+LOG = "tests/paxos/replica/test_log_digest.py::"
+STATE = "tests/paxos/replica/test_state_check.py::"
 LOG_DIFFERS = LOG + "test_a_replica_whose_log_differs_stops_and_does_so_again_after_a_restart"
 
 MUTANTS = (
@@ -69,7 +69,7 @@ MUTANTS = (
         "self._time.milliseconds < self._replica.purge_paused_until_milliseconds",
         "False",
         "a backup has the last version of every stream",
-        "tests/unit/requests/test_backup_streams.py::"
+        "tests/paxos/requests/test_backup_streams.py::"
         "test_a_version_that_is_superseded_during_a_backup_is_purged_only_after_it_was_read[1]",
     ),
 )

@@ -1,9 +1,9 @@
 """Mutants for logging the changes made by calls to a replicated class."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-VERSIONS = "tests/unit/classes/test_class_versions.py::"
-QUEUES = "tests/unit/requests/test_classes.py::"
+VERSIONS = "tests/classes/test_class_versions.py::"
+QUEUES = "tests/paxos/requests/test_classes.py::"
 ON_ITS_STATE = "a change is applied only to the state on which its call ran"
 
 MUTANTS = (
@@ -37,7 +37,7 @@ MUTANTS = (
         "self.on_use(key)",
         "key in self or self.on_use(key)",
         "the log has all that a call has changed",
-        "tests/unit/classes/test_runner.py::test_a_change_reaches_every_host",
+        "tests/classes/test_runner.py::test_a_change_reaches_every_host",
     ),
     Mutant(
         "a runner overlooks a change inside an item of a set",
@@ -45,6 +45,6 @@ MUTANTS = (
         "self._altered_keys()",
         "set()",
         "the log has all that a call has changed",
-        "tests/unit/classes/test_stored_or_rejected.py::test_a_change_that_equality_does_not_show_is_stored",
+        "tests/classes/test_stored_or_rejected.py::test_a_change_that_equality_does_not_show_is_stored",
     ),
 )

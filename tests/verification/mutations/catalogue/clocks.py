@@ -1,6 +1,6 @@
 """Mutants for the comparison of the wall clocks. The simulator catches all of them."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 _TESTS = "tests/simulation/test_wrong_clocks.py"
 FOLLOWED = f"{_TESTS}::test_times_follow_the_majority"

@@ -1,8 +1,8 @@
 """Mutants for the cluster id and for bootstrapping a cluster."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-_TESTS = "tests/unit/membership/test_cluster_id.py::"
+_TESTS = "tests/paxos/membership/test_cluster_id.py::"
 
 MUTANTS = (
     Mutant(

@@ -1,6 +1,6 @@
 """Mutants for the detection of lost writes and flipped bits. The simulator's checkers catch all of them."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 TESTS = "tests/simulation/test_damage.py::"
 ROWS = TESTS + "test_flipped_rows_are_repaired"

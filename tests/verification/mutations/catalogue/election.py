@@ -1,9 +1,9 @@
 """Election mutants: no leader is elected, or a healthy leader is disrupted."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-UNIT = "tests/unit/election/test_candidate.py::"
-RESPONDER = "tests/unit/election/test_responder.py::"
+UNIT = "tests/paxos/election/test_candidate.py::"
+RESPONDER = "tests/paxos/election/test_responder.py::"
 
 MUTANTS = (
     Mutant(
@@ -108,7 +108,7 @@ MUTANTS = (
         "send=(probe,)",
         "send=()",
         "progress: who can reach somebody that has learned learns",
-        "tests/actors/test_cut_off.py::test_it_asks_the_acceptors_what_is_chosen_and_learns_from_the_one_that_answers",
+        "tests/actors/cycles/test_cut_off.py::test_it_asks_the_acceptors_what_is_chosen_and_learns_from_the_one_that_answers",
     ),
     Mutant(
         "a leader beats once",
@@ -156,7 +156,7 @@ MUTANTS = (
         "len(names) // 2 + 1",
         "(len(names) + 1) // 2",
         "PMS 2.1: any two majorities have an acceptor in common",
-        "tests/unit/test_quorum.py::test_a_majority_is_more_than_half",
+        "tests/paxos/test_quorum.py::test_a_majority_is_more_than_half",
     ),
     Mutant(
         "one third of the members are a majority",
@@ -164,7 +164,7 @@ MUTANTS = (
         "len(names) // 2 + 1",
         "(len(names) + 2) // 3",
         "PMS 2.1: any two majorities have an acceptor in common",
-        "tests/unit/test_quorum.py::test_a_majority_is_more_than_half",
+        "tests/paxos/test_quorum.py::test_a_majority_is_more_than_half",
     ),
     Mutant(
         "quorums of the two phases may miss each other",
@@ -172,7 +172,7 @@ MUTANTS = (
         "prepare_count + accept_count <= len(names)",
         "prepare_count + accept_count < len(names)",
         "FP: quorums of phase 1 and phase 2 intersect",
-        "tests/unit/test_quorum.py::test_quorums_that_need_not_intersect_are_refused",
+        "tests/paxos/test_quorum.py::test_quorums_that_need_not_intersect_are_refused",
     ),
     Mutant(
         "a quorum one short is enough for phase 2",
@@ -180,7 +180,7 @@ MUTANTS = (
         "self.accept_count",
         "self.accept_count - 1",
         "PMS 2.2: chosen by a majority",
-        "tests/unit/consensus/test_learner.py::test_a_learner_never_trusts_a_single_acceptor",
+        "tests/paxos/consensus/test_learner.py::test_a_learner_never_trusts_a_single_acceptor",
     ),
     Mutant(
         "an attempt to lead never waits longer than the one before",

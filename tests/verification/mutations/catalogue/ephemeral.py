@@ -1,10 +1,10 @@
 """Mutants for ephemeral keys and locks: a key outlives its session, or a lock has two holders or none."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-EPHEMERAL = "tests/unit/kv/test_ephemeral_keys.py::"
-OPERATIONS = "tests/unit/requests/test_operations.py::"
-LEASES = "tests/unit/replica/test_session_leases.py::"
+EPHEMERAL = "tests/paxos/machines/kv/test_ephemeral_keys.py::"
+OPERATIONS = "tests/paxos/requests/test_operations.py::"
+LEASES = "tests/paxos/replica/test_session_leases.py::"
 
 MUTANTS = (
     Mutant(
@@ -37,7 +37,7 @@ MUTANTS = (
         "session is not None and session.ends_at == ends_at",
         "session is not None",
         "a live client keeps what it holds",
-        "tests/unit/replica/test_sessions.py::test_an_operation_keeps_its_session_alive",
+        "tests/paxos/replica/test_sessions.py::test_an_operation_keeps_its_session_alive",
     ),
     Mutant(
         "a leader that did not know that another led ends sessions",
@@ -45,7 +45,7 @@ MUTANTS = (
         "case ExpireSession(session, ends_at) if is_current:",
         "case ExpireSession(session, ends_at):",
         "a live client keeps what it holds",
-        "tests/unit/replica/test_executor.py::test_a_deposed_leader_that_does_not_know_it_ends_no_session",
+        "tests/paxos/replica/test_executor.py::test_a_deposed_leader_that_does_not_know_it_ends_no_session",
     ),
     Mutant(
         "where nothing goes through the log no session ends",
@@ -93,7 +93,7 @@ MUTANTS = (
         "self.ephemerals",
         "False",
         "a live client keeps what it holds",
-        "tests/unit/client/test_session.py::test_a_session_with_ephemerals_is_kept_alive_by_an_empty_operation",
+        "tests/rpc/test_session.py::test_a_session_with_ephemerals_is_kept_alive_by_an_empty_operation",
     ),
     Mutant(
         "a lock is taken although others are ahead",
@@ -101,7 +101,7 @@ MUTANTS = (
         "ahead[0].key if ahead else None",
         "None",
         "one holder at a time",
-        "tests/integration/test_locks.py::test_a_caller_that_gives_up_leaves_the_queue",
+        "tests/locks/three_nodes/test_locks.py::test_a_caller_that_gives_up_leaves_the_queue",
     ),
     Mutant(
         "who gives up on a lock keeps its place",
@@ -109,7 +109,7 @@ MUTANTS = (
         "claim is None and (not self._has_ended)",
         "False",
         "progress: a lock that nobody holds can be taken",
-        "tests/integration/test_locks.py::test_a_caller_that_gives_up_leaves_the_queue",
+        "tests/locks/three_nodes/test_locks.py::test_a_caller_that_gives_up_leaves_the_queue",
     ),
     Mutant(
         "what is appended has the key of the change before",
@@ -117,6 +117,6 @@ MUTANTS = (
         "self._revision + 1",
         "self._revision",
         "whoever asked first is first",
-        "tests/unit/kv/test_store.py::test_an_appended_key_is_new_and_sorts_after_all_earlier_ones",
+        "tests/paxos/machines/kv/test_store.py::test_an_appended_key_is_new_and_sorts_after_all_earlier_ones",
     ),
 )

@@ -1,6 +1,6 @@
 """Equivalent mutants: changes that look like bugs but are harmless, each with the reason why."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 EQUIVALENT = (
     Mutant(

@@ -1,8 +1,8 @@
 """Mutants for keys with a TTL."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-STORE = "tests/unit/kv/test_lifetimes.py::"
+STORE = "tests/paxos/machines/kv/test_lifetimes.py::"
 
 MUTANTS = (
     Mutant(
@@ -59,6 +59,6 @@ MUTANTS = (
         "self._proposer.advance_clock()",
         "self._executor.sessions.clock",
         "a key's time left is true",
-        "tests/unit/requests/test_key_expiry.py::test_an_idle_leader_reports_the_remaining_ttl_by_its_running_clock",
+        "tests/paxos/requests/test_key_expiry.py::test_an_idle_leader_reports_the_remaining_ttl_by_its_running_clock",
     ),
 )

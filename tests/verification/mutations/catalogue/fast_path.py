@@ -1,6 +1,6 @@
 """Mutants for the fast paths. Only a caller that sends operations sequentially triggers them."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 _SEQUENTIAL = "tests/simulation/test_sequential_caller.py::test_one_caller_takes_every_fast_path_under_faults"
 

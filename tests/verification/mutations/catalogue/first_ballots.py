@@ -1,10 +1,10 @@
 """Mutants for the ballot that skips phase 1: it is used twice, by two nodes, or although a lower ballot exists."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-UNIT = "tests/unit/consensus/test_first_ballots.py::"
-PROPERTY = "tests/properties/test_decree_fast_path.py::test_the_fast_path_does_what_all_roles_would_do"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
+UNIT = "tests/paxos/consensus/test_first_ballots.py::"
+PROPERTY = "tests/verification/properties/test_decree_fast_path.py::test_the_fast_path_does_what_all_roles_would_do"
+SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -78,7 +78,7 @@ MUTANTS = (
         "ballot.node == self._node",
         "False",
         "PMS 2.5: who forgets breaks Paxos",
-        "tests/unit/consensus/test_proposer.py::test_a_node_that_has_forgotten_one_of_its_ballots_stops",
+        "tests/paxos/consensus/test_proposer.py::test_a_node_that_has_forgotten_one_of_its_ballots_stops",
     ),
     Mutant(
         "a vote at a ballot that was not used yet is believed",
@@ -86,7 +86,7 @@ MUTANTS = (
         "vote.ballot != phase.ballot",
         "vote.ballot <= phase.ballot",
         "PMS 2.2: a proposal number is used once",
-        "tests/unit/consensus/test_proposer.py::test_a_vote_at_a_ballot_that_is_still_in_phase_1_stops_the_node",
+        "tests/paxos/consensus/test_proposer.py::test_a_vote_at_a_ballot_that_is_still_in_phase_1_stops_the_node",
     ),
     Mutant(
         "votes for two values at one ballot are taken for one",
@@ -94,7 +94,7 @@ MUTANTS = (
         "max(voters_by_value.values(), key=len)",
         "set().union(*voters_by_value.values())",
         "PMS 2.2: one value a proposal number, or nobody knows what was chosen",
-        "tests/unit/consensus/test_proposer_decree.py::test_a_promise_that_contradicts_another_is_not_counted",
+        "tests/paxos/consensus/test_proposer_decree.py::test_a_promise_that_contradicts_another_is_not_counted",
     ),
     Mutant(
         "a decree that takes the short way does not write down that it used its first ballot",
@@ -142,7 +142,7 @@ MUTANTS = (
         "self._wiring.storage.write(self._fast_path_records.pop(group), sync=False)",
         "pass",
         "PMS 2.2, P1a: what was promised and voted for counts at once",
-        "tests/actors/test_shell.py::test_a_first_vote_makes_no_roles_and_roles_made_in_the_same_cycle_know_it",
+        "tests/actors/cycles/test_shell.py::test_a_first_vote_makes_no_roles_and_roles_made_in_the_same_cycle_know_it",
     ),
     Mutant(
         "a first vote is given whatever was promised before",
@@ -150,6 +150,6 @@ MUTANTS = (
         "store_reader.acceptor_state(group) != _EMPTY_STATE",
         "False",
         "PMS 2.2, P1a: an acceptor refuses what is below its promise",
-        "tests/unit/consensus/test_acceptor.py::test_an_acceptor_that_has_promised_or_voted_gives_no_first_vote",
+        "tests/paxos/consensus/test_acceptor.py::test_an_acceptor_that_has_promised_or_voted_gives_no_first_vote",
     ),
 )

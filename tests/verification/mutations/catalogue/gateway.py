@@ -1,6 +1,6 @@
 """Mutants for the Redis protocol gateway."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 SEARCHES = "tests/gateway/searches/test_searches.py::"
 COMMANDS = SEARCHES + "test_every_command_is_answered_as_by_a_real_server"

@@ -1,12 +1,12 @@
 """Mutants for a proposer that is rejected, deposed, or asked to withdraw a request."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-UNIT = "tests/unit/consensus/test_proposer.py::"
-DECREE = "tests/unit/consensus/test_proposer_decree.py::"
-WINDOW = "tests/unit/consensus/test_proposer_window.py::"
-CLOCK = "tests/unit/replica/test_log_clock.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
+UNIT = "tests/paxos/consensus/test_proposer.py::"
+DECREE = "tests/paxos/consensus/test_proposer_decree.py::"
+WINDOW = "tests/paxos/consensus/test_proposer_window.py::"
+CLOCK = "tests/paxos/replica/test_log_clock.py::"
+SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(

@@ -1,10 +1,10 @@
 """Learner mutants: it accepts insufficient evidence, or fails to fetch missing values."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-UNIT = "tests/unit/consensus/test_learner.py::"
-CATCH_UP = "tests/unit/consensus/test_learner_catch_up.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
+UNIT = "tests/paxos/consensus/test_learner.py::"
+CATCH_UP = "tests/paxos/consensus/test_learner_catch_up.py::"
+SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(

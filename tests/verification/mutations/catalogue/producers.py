@@ -1,8 +1,8 @@
 """Mutants for the flushes of a producer, and for its comparison of trimmed values."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-QUEUE = "tests/unit/client/test_producer_queue.py::"
+QUEUE = "tests/rpc/test_producer_queue.py::"
 
 MUTANTS = (
     Mutant(

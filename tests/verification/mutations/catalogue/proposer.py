@@ -1,10 +1,10 @@
 """Proposer mutants in phases 1 and 2: it drops a value that may have been chosen, or reuses a ballot."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-UNIT = "tests/unit/consensus/test_proposer.py::"
-WINDOW = "tests/unit/consensus/test_proposer_window.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
+UNIT = "tests/paxos/consensus/test_proposer.py::"
+WINDOW = "tests/paxos/consensus/test_proposer_window.py::"
+SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(

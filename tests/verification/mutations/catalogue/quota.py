@@ -1,9 +1,9 @@
 """Mutants for the quota, and for the compaction after a large deletion."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-STORE = "tests/unit/kv/test_quota.py::"
-RECORDS = "tests/unit/kv/test_record_quota.py::"
+STORE = "tests/paxos/machines/kv/test_quota.py::"
+RECORDS = "tests/paxos/machines/kv/test_record_quota.py::"
 
 MUTANTS = (
     Mutant(
@@ -84,6 +84,6 @@ MUTANTS = (
         "self._compacted = None",
         "pass",
         "a watch misses no change",
-        "tests/unit/replica/test_compaction.py::test_a_watch_does_not_skip_dropped_changes_after_compacted_ones",
+        "tests/paxos/replica/test_compaction.py::test_a_watch_does_not_skip_dropped_changes_after_compacted_ones",
     ),
 )

@@ -1,13 +1,13 @@
 """Mutants for linearizable reads and operations: a read is stale, or a session gets a wrong result."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-READER = "tests/unit/requests/test_queries.py::"
-OPERATIONS = "tests/unit/requests/test_operations.py::"
-FRESH = "tests/unit/requests/test_fresh_reads.py::"
-WATCHES = "tests/unit/kv/test_watches.py::"
-END = "tests/integration/test_end_of_the_log.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
+READER = "tests/paxos/requests/test_queries.py::"
+OPERATIONS = "tests/paxos/requests/test_operations.py::"
+FRESH = "tests/paxos/requests/test_fresh_reads.py::"
+WATCHES = "tests/paxos/machines/kv/test_watches.py::"
+END = "tests/client/test_end_of_the_log.py::"
+SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -193,7 +193,7 @@ MUTANTS = (
         "span.first.startswith(prefix)",
         "False",
         "a watch misses nothing, or says so",
-        "tests/unit/kv/test_dropped.py::test_a_busy_consumer_continues_after_many_writes_to_other_keys",
+        "tests/paxos/machines/kv/test_dropped.py::test_a_busy_consumer_continues_after_many_writes_to_other_keys",
     ),
     Mutant(
         "nobody hears of changes that are forgotten before anybody has looked",

@@ -1,10 +1,10 @@
 """Mutants for the lock and the other recipes. The simulator catches each through an invariant of its recipe."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 TEST = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_under_the_faults_of_its_users"
 BEFORE_FINALIZATION = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_before_finalization"
-CLAIMS = "tests/unit/kv/test_claims.py::"
+CLAIMS = "tests/paxos/machines/kv/test_claims.py::"
 BROKEN = "(of the recipe)"
 
 MUTANTS = (

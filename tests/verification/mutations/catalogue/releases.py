@@ -1,10 +1,10 @@
 """Mutants for finalizing an upgrade, and for what release 2 may forget."""
 
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-UPGRADE = "tests/unit/replica/test_upgrade.py::"
-RETENTION = "tests/unit/requests/test_retention.py::"
+UPGRADE = "tests/paxos/replica/test_upgrade.py::"
+RETENTION = "tests/paxos/requests/test_retention.py::"
 SKIPS = RETENTION + "test_a_replica_that_skips_expired_ids_takes_the_revisions_from_the_others"
 
 MUTANTS = (
@@ -14,7 +14,7 @@ MUTANTS = (
         "] = envelope.offer",
         f"] = {RELEASE}",
         "a cluster turns when every member has the release",
-        "tests/actors/test_releases.py::test_an_actor_records_what_each_node_offers",
+        "tests/actors/cycles/test_releases.py::test_an_actor_records_what_each_node_offers",
     ),
     Mutant(
         "a leader counts offers from long ago",
@@ -54,6 +54,6 @@ MUTANTS = (
         "self._promise(FORGOTTEN)",
         "()",
         "a decree is decided once",
-        "tests/unit/requests/test_forgotten_decrees.py::test_an_acceptor_drops_its_vote_and_never_votes_again",
+        "tests/paxos/requests/test_forgotten_decrees.py::test_an_acceptor_drops_its_vote_and_never_votes_again",
     ),
 )

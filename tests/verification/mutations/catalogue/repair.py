@@ -1,8 +1,8 @@
 """Mutants for the repair of damaged rows."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-TESTS = "tests/unit/scrub/test_repair.py::"
+TESTS = "tests/paxos/scrub/test_repair.py::"
 
 MUTANTS = (
     Mutant(

@@ -1,12 +1,12 @@
 """Mutants for request outcomes: a node or client confuses done, not done and unknown."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-COMMANDS = "tests/unit/requests/test_commands.py::"
-AS_JSON = "tests/unit/requests/test_commands_as_json.py::"
-DECREE = "tests/unit/requests/test_decrees.py::"
-ATTEMPTS = "tests/unit/client/test_request.py::"
-CALLS = "tests/unit/client/test_session.py::"
+COMMANDS = "tests/paxos/requests/test_commands.py::"
+AS_JSON = "tests/paxos/requests/test_commands_as_json.py::"
+DECREE = "tests/paxos/requests/test_decrees.py::"
+ATTEMPTS = "tests/rpc/test_request.py::"
+CALLS = "tests/rpc/test_session.py::"
 
 MUTANTS = (
     Mutant(

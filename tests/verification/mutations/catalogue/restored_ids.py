@@ -1,8 +1,8 @@
 """Mutants for the bound above which ids() continues after a restore."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-IDS = "tests/unit/kv/test_restored_ids.py::"
+IDS = "tests/paxos/machines/kv/test_restored_ids.py::"
 
 MUTANTS = (
     Mutant(

@@ -1,9 +1,9 @@
 """Mutants for the rules that keep clients away from a partly restored backup."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 _SIMULATED = "tests/simulation/test_restores.py::test_clients_wait_for_a_restore_on_slow_links"
-_GATE = "tests/unit/requests/test_restore_gate.py"
+_GATE = "tests/paxos/requests/test_restore_gate.py"
 _SEES = "no client sees partial data"
 _CHANGES = "no client changes partial data"
 

@@ -1,8 +1,8 @@
 """Mutants in the agreement that automatic retention needs."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-AGREEMENT = "tests/unit/requests/test_retention_agreement.py::"
+AGREEMENT = "tests/paxos/requests/test_retention_agreement.py::"
 RULE = "retention deletes only what most of the running nodes that can lead would delete"
 
 MUTANTS = (

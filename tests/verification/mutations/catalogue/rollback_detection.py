@@ -1,10 +1,10 @@
 """Mutants for rollback detection: stale stores, clones, and healthy nodes that must keep running."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-_UNIT = "tests/unit/rollback_detection/test_detector.py::"
-_SUSPICIONS = "tests/unit/rollback_detection/test_suspicions.py::"
-_ACTOR = "tests/actors/test_rollback_detection.py::"
+_UNIT = "tests/paxos/rollback_detection/test_detector.py::"
+_SUSPICIONS = "tests/paxos/rollback_detection/test_suspicions.py::"
+_ACTOR = "tests/actors/cycles/test_rollback_detection.py::"
 _COUNTS = "no member that has recorded a later life counts an old copy's vote"
 _HEALTHY = "no healthy node is ever stopped"
 _ALONE = "a clone stops alone"

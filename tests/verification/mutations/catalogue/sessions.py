@@ -1,10 +1,10 @@
 """Mutants for sessions, their reads and snapshots: duplicate execution, leaked state, or misplaced trust."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-EXECUTOR = "tests/unit/replica/test_executor.py::"
-READER = "tests/unit/requests/test_queries.py::"
-SCRIPT = "tests/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
+EXECUTOR = "tests/paxos/replica/test_executor.py::"
+READER = "tests/paxos/requests/test_queries.py::"
+SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
     Mutant(
@@ -22,7 +22,7 @@ MUTANTS = (
         "action.end_number > END_SLOT",
         "False",
         "nothing that a client sends stops a node",
-        "tests/unit/requests/test_operations.py::test_too_many_operations_are_declined",
+        "tests/paxos/requests/test_operations.py::test_too_many_operations_are_declined",
     ),
     Mutant(
         "operations of two sessions are joined",
@@ -30,7 +30,7 @@ MUTANTS = (
         "action.session == row[0].session",
         "True",
         "a session is its client's",
-        "tests/unit/test_operation_ranges.py::test_operations_that_are_not_consecutive_stay_apart_and_in_order",
+        "tests/paxos/test_operation_ranges.py::test_operations_that_are_not_consecutive_stay_apart_and_in_order",
     ),
     Mutant(
         "what is left of a run that is too long for a batch is lost",
@@ -38,7 +38,7 @@ MUTANTS = (
         "[*pieces, operations.part(begin, len(operations.bodies))]",
         "pieces or [operations.part(begin, len(operations.bodies))]",
         "progress: what was taken is proposed",
-        "tests/unit/consensus/test_proposer_window.py::test_operations_too_large_for_a_batch_are_split",
+        "tests/paxos/consensus/test_proposer_window.py::test_operations_too_large_for_a_batch_are_split",
     ),
     Mutant(
         "results that nobody settles are kept without bound",
@@ -70,6 +70,6 @@ MUTANTS = (
         "self._tally_bytes + len(value) <= self._settings.window_bytes",
         "self._tally_bytes >= 0",
         "memory is bounded by what is in flight",
-        "tests/unit/consensus/test_learner_catch_up.py::test_values_of_later_slots_are_bounded_and_requested_again_later",
+        "tests/paxos/consensus/test_learner_catch_up.py::test_values_of_later_slots_are_bounded_and_requested_again_later",
     ),
 )

@@ -1,14 +1,14 @@
 """Mutants in the I/O layer: a message is sent before it is durable, or is received although it was never sent."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-SHELL = "tests/actors/test_shell.py::"
-PEERS = "tests/actors/test_peers.py::"
-TIMERS = "tests/actors/test_actor_timers.py::"
-SEQUENCES = "tests/actors/test_sequence_numbers.py::"
-CODEC = "tests/unit/messages/test_codec.py::"
-MAILBOX = "tests/actors/test_mailbox.py::"
-JSON_CHANNELS = "tests/unit/messages/test_json_channels.py::"
+SHELL = "tests/actors/cycles/test_shell.py::"
+PEERS = "tests/actors/cycles/test_peers.py::"
+TIMERS = "tests/actors/incoming/test_actor_timers.py::"
+SEQUENCES = "tests/channels/test_sequence_numbers.py::"
+CODEC = "tests/paxos/messages/test_codec.py::"
+MAILBOX = "tests/actors/incoming/test_mailbox.py::"
+JSON_CHANNELS = "tests/paxos/published/test_json_channels.py::"
 
 MUTANTS = (
     Mutant(
@@ -169,7 +169,7 @@ MUTANTS = (
         "type(group_message.message) not in CLIENT_MESSAGES",
         "False",
         "only acceptors promise and vote, and only proposers ask them to",
-        "tests/actors/test_peers.py::test_messages_that_only_nodes_may_send_are_rejected_from_clients",
+        "tests/actors/cycles/test_peers.py::test_messages_that_only_nodes_may_send_are_rejected_from_clients",
     ),
     Mutant(
         "another cluster is heard",

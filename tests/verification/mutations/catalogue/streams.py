@@ -1,6 +1,6 @@
 """Mutants for streams and entry times. The simulator's checkers catch all of them."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
 _TESTS = "tests/simulation/test_streams.py"
 ANSWERED = f"{_TESTS}::test_every_kind_of_append_and_read_gets_a_correct_response"

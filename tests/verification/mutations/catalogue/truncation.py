@@ -1,18 +1,18 @@
 """Mutants for log truncation, and for sending snapshots to nodes that cannot rebuild the state."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-_TRUNCATION = "tests/unit/replica/test_truncation.py::"
-_TRANSFER = "tests/unit/replica/test_snapshot_transfer.py::"
-_ACCEPTOR = "tests/unit/consensus/test_acceptor.py::"
-_STANDALONE = "tests/unit/consensus/test_standalone_acceptor.py::"
-_PURGE = "tests/unit/replica/test_purge.py::"
+_TRUNCATION = "tests/paxos/replica/test_truncation.py::"
+_TRANSFER = "tests/paxos/replica/test_snapshot_transfer.py::"
+_ACCEPTOR = "tests/paxos/consensus/test_acceptor.py::"
+_STANDALONE = "tests/paxos/consensus/test_standalone_acceptor.py::"
+_PURGE = "tests/paxos/replica/test_purge.py::"
 _BEHIND = _PURGE + "test_a_replica_that_is_behind_does_not_execute_what_is_left_and_gets_the_same_revisions"
-_REDUCER = "tests/unit/replica/test_reducer.py::"
+_REDUCER = "tests/paxos/replica/test_reducer.py::"
 _ONLY_ENTRIES = _REDUCER + "test_a_truncated_slot_keeps_only_its_entries"
 _BEHIND_REDUCED = _REDUCER + "test_a_replica_that_is_behind_takes_the_entries_of_a_reduced_slot_and_needs_a_snapshot"
-_REPAIR = "tests/unit/scrub/test_repair.py::"
-_PAGES = "tests/storage/test_space.py::test_smaller_rows_free_their_pages"
+_REPAIR = "tests/paxos/scrub/test_repair.py::"
+_PAGES = "tests/actors/storage/test_space.py::test_smaller_rows_free_their_pages"
 _SAME_ENTRIES = "every node serves the same entries"
 _FREED = "the space of dropped values is reused"
 _KNOWN = "truncation: what is gone was chosen, and somebody has what it did"
@@ -97,7 +97,7 @@ MUTANTS = (
         "own.required_slots or own.slots < self._deleted_end",
         "False",
         _DURABLE,
-        "tests/monitoring/test_copies.py::test_a_replica_that_lacks_a_deleted_slot_is_not_ready_and_is_no_copy",
+        "tests/admin/test_copies.py::test_a_replica_that_lacks_a_deleted_slot_is_not_ready_and_is_no_copy",
     ),
     Mutant(
         "the only member truncates on a snapshot that it has not read back",
@@ -105,7 +105,7 @@ MUTANTS = (
         "not all(verify_in_steps(parts))",
         "False",
         _KNOWN,
-        "tests/actors/test_snapshot_damage.py::test_a_draft_that_is_damaged_on_disk_does_not_become_the_snapshot",
+        "tests/actors/cycles/test_snapshot_damage.py::test_a_draft_that_is_damaged_on_disk_does_not_become_the_snapshot",
     ),
     Mutant(
         "a replica executes a compacted slot",
@@ -137,7 +137,7 @@ MUTANTS = (
         "learned.command_count > 0",
         "False",
         "what was proposed stays",
-        "tests/storage/test_contract.py::test_truncation_removes_votes_and_slots_without_entries",
+        "tests/actors/storage/test_contract.py::test_truncation_removes_votes_and_slots_without_entries",
     ),
     Mutant(
         "the log is cut behind a snapshot that proves to be none",
@@ -145,7 +145,7 @@ MUTANTS = (
         "not can_restore(_PartsOnDisk(self._draft))",
         "False",
         _KNOWN,
-        "tests/storage/test_snapshot_file.py::test_a_draft_that_cannot_be_restored_does_not_replace_the_snapshot",
+        "tests/actors/storage/test_snapshot_file.py::test_a_draft_that_cannot_be_restored_does_not_replace_the_snapshot",
     ),
     Mutant(
         "a snapshot is ahead of its log",
@@ -153,7 +153,7 @@ MUTANTS = (
         "self._sync_log()",
         "pass",
         _KNOWN,
-        "tests/actors/test_saving.py::test_the_log_is_synced_before_a_snapshot_is_complete",
+        "tests/actors/cycles/test_saving.py::test_the_log_is_synced_before_a_snapshot_is_complete",
     ),
     Mutant(
         "the last states are given up because they differ",
@@ -161,7 +161,7 @@ MUTANTS = (
         "not may_be_only_copy",
         "True",
         _KNOWN,
-        "tests/actors/test_saving.py::test_without_a_majority_digest_a_snapshot_stays_if_no_log_can_replace_it",
+        "tests/actors/cycles/test_saving.py::test_without_a_majority_digest_a_snapshot_stays_if_no_log_can_replace_it",
     ),
     Mutant(
         "a newcomer does not know which votes were dropped",
@@ -169,7 +169,7 @@ MUTANTS = (
         "Truncated(group, state.truncated_end)",
         "KnownChosen(group, 0)",
         _KNOWN,
-        "tests/unit/membership/test_state_transfer.py::test_slots_that_a_member_truncates_during_the_transfer_are_known_as_truncated",
+        "tests/paxos/membership/test_state_transfer.py::test_slots_that_a_member_truncates_during_the_transfer_are_known_as_truncated",
     ),
     Mutant(
         "a replica executes without the state that it executes on",
@@ -193,7 +193,7 @@ MUTANTS = (
         "self._theirs.release_of(part.digest)",
         "1",
         "every replica has the same state at the same slot",
-        "tests/unit/storage/test_snapshot.py::test_a_damaged_snapshot_is_not_copied",
+        "tests/paxos/storage/test_snapshot.py::test_a_damaged_snapshot_is_not_copied",
     ),
     Mutant(
         "a snapshot is copied that is older than the log",
@@ -209,7 +209,7 @@ MUTANTS = (
         "self._has_replica and self._saved_slot < self._truncated_slot",
         "False",
         _KNOWN,
-        "tests/unit/membership/test_state_transfer.py::test_a_new_member_votes_only_after_its_replica_has_the_truncated_slots",
+        "tests/paxos/membership/test_state_transfer.py::test_a_new_member_votes_only_after_its_replica_has_the_truncated_slots",
     ),
     Mutant(
         "a newcomer is not told that a member abstains",
@@ -217,7 +217,7 @@ MUTANTS = (
         "state.abstains",
         "False",
         "PMS 2.2, P2c: a quorum knows what may be chosen",
-        "tests/unit/membership/test_state_transfer.py::test_it_abstains_if_a_member_that_it_asks_abstains",
+        "tests/paxos/membership/test_state_transfer.py::test_it_abstains_if_a_member_that_it_asks_abstains",
     ),
     Mutant(
         "a state that was copied is a voice of its own",
@@ -225,7 +225,7 @@ MUTANTS = (
         "if is_unconfirmed",
         "if False",
         "a wrong state does not outvote the right one",
-        "tests/unit/replica/test_consistency_check.py::test_the_digest_of_a_restored_replica_does_not_count",
+        "tests/paxos/replica/test_consistency_check.py::test_the_digest_of_a_restored_replica_does_not_count",
     ),
     Mutant(
         "a truncation leaves the votes that are written with it",
@@ -233,7 +233,7 @@ MUTANTS = (
         "self._put_rows('voted', rows.pop('voted', []))\nself._truncate(group, slot)",
         "self._truncate(group, slot)",
         _KNOWN,
-        "tests/storage/test_contract.py::test_truncation_removes_votes_and_slots_without_entries",
+        "tests/actors/storage/test_contract.py::test_truncation_removes_votes_and_slots_without_entries",
     ),
     Mutant(
         "a slot is reduced before it is truncated",

@@ -1,10 +1,10 @@
 """Mutants that make a waiting node do harm, or wait forever."""
 
-from tests.mutations.mutant import Mutant
+from tests.verification.mutations.mutant import Mutant
 
-_IDS = "tests/unit/membership/test_cluster_id.py::"
-_FOREIGN_CLUSTERS = "tests/actors/test_foreign_clusters.py::"
-_JOINER = "tests/integration/test_joiner.py::"
+_IDS = "tests/paxos/membership/test_cluster_id.py::"
+_FOREIGN_CLUSTERS = "tests/actors/cycles/test_foreign_clusters.py::"
+_JOINER = "tests/node/test_joiner.py::"
 _NO_SECOND_BOOTSTRAP = "a node that has heard a founded cluster never founds another"
 _DOES_NOT_JOIN = "a node that has seen its name in use does not take that seat unasked"
 _AFTER_RESTART = (

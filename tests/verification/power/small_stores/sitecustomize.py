@@ -2,7 +2,7 @@
 
 from unittest.mock import patch
 
-from tests.stores import shrink_journals
+from tests.helpers.stores import shrink_journals
 
 shrink_journals()
 patch("redpaxos.actors.storage.id_index._TABLE_ID_COUNT", 400).start()

@@ -4,5 +4,5 @@
     comparing  generates steps, and runs them on the replicated class and on a plain object
     remote     runs comparisons in a process of an earlier release
 
-`python -m tests.properties.classes FIRST END` searches a range of seeds.
+`python -m tests.verification.properties.classes FIRST END` searches a range of seeds.
 """

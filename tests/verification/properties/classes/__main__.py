@@ -5,7 +5,7 @@ import sys
 import click
 
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.properties.classes.comparing import draw, failure_of, report
+from tests.verification.properties.classes.comparing import draw, failure_of, report
 
 seeds = range(*map(int, sys.argv[1:]))
 failing = [seed for seed in seeds if failure_of(*draw(seed), RELEASE)]

@@ -20,7 +20,7 @@ from redpaxos.classes.runner import Runner
 from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.machines.raised import Raised
-from tests.properties.classes.sources import draw_design, source_of
+from tests.verification.properties.classes.sources import draw_design, source_of
 
 CALLS = (
     *("put", "put_subclass", "remove", "move", "replace", "add", "add_and_raise", "add_or_ignore", "change_value"),

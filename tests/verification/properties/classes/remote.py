@@ -7,7 +7,7 @@ from pathlib import Path
 from msgspec.msgpack import decode, encode
 
 from redpaxos.paxos.storage.formats import RELEASE
-from tests.properties.classes.comparing import Comparison, DifferenceError, NeedlessRejectionError, draw
+from tests.verification.properties.classes.comparing import Comparison, DifferenceError, NeedlessRejectionError, draw
 
 # The modules that the comparison imports, and their names in release 5.
 _MOVED = {
@@ -19,7 +19,7 @@ _MOVED = {
 # The repository comes last in the path, so it supplies the tests but not the product.
 _PROGRAM = f"""
 import importlib, sys
-sys.path.append({str(Path(__file__).parents[3])!r})
+sys.path.append({str(Path(__file__).parents[4])!r})
 sys.modules.update({{new: importlib.import_module(old) for new, old in {_MOVED!r}.items()}})
 wrapping = sys.modules['redpaxos.classes.wrapping']
 wrapping.as_machine = wrapping.checked
