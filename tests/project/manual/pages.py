@@ -13,6 +13,7 @@ PAGES = (
     "README.md",
     *(str(path.relative_to(ROOT)) for path in sorted([*ROOT.glob("CONTRIBUTING.md"), *ROOT.glob("docs/**/*.md")])),
     "SECURITY.md",
+    "tests/README.md",
     "tests/diagrams.md",
     "tests/rules.md",
 )
