@@ -72,7 +72,8 @@ class Node:
         self.receive(SnapshotSaved(0, 0, 0))
 
     def learn_from(self, other):
-        self.receive(other.receive(AskChosen(self.replica.next_slot))[0])
+        request = AskChosen(self.replica.next_slot, wants_numberings=self.replica.is_without_state)
+        self.receive(other.receive(request)[0])
 
     def row(self, slot):
         return self.store.learned(LOG, slot, 0)[0]
@@ -168,8 +169,10 @@ def test_a_replica_that_is_behind_takes_the_entries_of_a_reduced_slot_and_needs_
     assert late.replica.is_without_state
     late.learn_from(ahead)
     assert late.store.truncated(LOG) == 2
-    for node in (ahead, late):
-        node.execute(Command("a", b"0"), event("late", 3, b"4"))
+    assert [late.store.revision_of(LOG, name) for name in ("early", "a", "late", "b")] == [None, 1, None, 3]
+    assert late.store.last_version("seat") == 3
+    ahead.execute(Command("a", b"0"), event("late", 3, b"4"))
+    late.learn_from(ahead)
     assert late.entries() == ahead.entries()
     assert [entry.version for entry in late.entries()] == [1, 2, 3, 0, 4]
 
