@@ -106,5 +106,5 @@ class ElectionResponder:
         # The acceptor may know about chosen slots from proposals, without any heartbeat. A new member needs that figure
         # while no node leads, because it may have to learn the log before any node can.
         chosen_through = max(self._chosen_through, self._acceptor.votes.chosen_through)
-        now = self._time.unix_milliseconds
+        now = max(0, self._time.unix_milliseconds)  # A message has no negative numbers.
         return ProbeReply(probe.number, self._has_leader, highest, chosen_through, self._priority, probe.probed_at, now)

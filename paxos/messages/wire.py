@@ -138,7 +138,7 @@ class Probe(Struct, frozen=True, array_like=True, tag=8, gc=False):
 
     number: Slot
     # The sender's monotonic time in milliseconds. Nodes before release 9 ignore it.
-    probed_at: int = 0
+    probed_at: Slot = 0
 
 
 class ProbeReply(Struct, frozen=True, array_like=True, tag=9, gc=False):
@@ -153,8 +153,8 @@ class ProbeReply(Struct, frozen=True, array_like=True, tag=9, gc=False):
     chosen_through: Slot
     priority: Priority = 0
     # The probe's `probed_at`, and the acceptor's wall clock. Nodes before release 9 neither send nor read them.
-    probed_at: int = 0
-    unix_milliseconds: int = 0
+    probed_at: Slot = 0
+    unix_milliseconds: Slot = 0
 
 
 # ---- catch-up --------------------------------------------------------------------------------------------------------

@@ -8,6 +8,7 @@ from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
 from redpaxos.paxos.consensus.log_proposer import LogProposer
+from redpaxos.paxos.consensus.majority_clock import MajorityClock
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.effects import NOTHING, Effects, sending_local
 from redpaxos.paxos.election.candidate import Candidate
@@ -38,6 +39,7 @@ from redpaxos.paxos.requests.key_expiry import KeyExpiry
 from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import Demand, QueryHandler
+from redpaxos.paxos.requests.restore_gate import RestoreGate
 from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
@@ -154,6 +156,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [
         *learning,
         Follower,
+        RestoreGate,
         WatchTrigger,
         QueryHandler,
         Demand,
@@ -175,9 +178,11 @@ def test_only_the_log_has_roles_for_elections() -> None:
         DecisionBroadcaster,
         LogProposer,
         ThriftyQuorum,
+        MajorityClock,
         Candidate,
         JsonAnnouncer,
         CommandHandler,
+        RestoreGate,
         WatchTrigger,
         QueryHandler,
         Demand,

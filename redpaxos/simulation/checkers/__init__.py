@@ -6,6 +6,7 @@ appends            compares the responses to conditional, batched and ordered ap
 streams            compares the versions and times that replicas store with the log
 entry_times        compares the times that leaders propose with the members' wall clocks
 pages              compares the pages of streams, prefixes and times with the log
+reduced_slots      checks that a reduced slot keeps exactly its entries
 replicas           compares the state of all replicas
 runners            compares the object of a replicated class with its stored state
 objects            finds where two objects of a replicated class differ

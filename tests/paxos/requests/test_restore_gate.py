@@ -8,6 +8,7 @@ from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.batch import encode_batch, entries_from
 from redpaxos.paxos.effects import NOTHING, Announcement
+from redpaxos.paxos.fast_path import LeaderFastPath
 from redpaxos.paxos.groups import LOG, decree_group, members_group
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, NO_KEYS, Changes, Get, Put, Restore, decode_result, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
@@ -280,3 +281,14 @@ def test_a_replica_without_state_skips_the_same_commands_and_hides_restored_entr
     node.learn(PAYMENT)
     catch_up()
     assert behind.gate.decline(LOG, "c", ReadLog(7, 1)) is None
+
+
+def test_the_fast_path_leaves_requests_to_the_gate():
+    node = Node()
+    node.context.releases.executed = RESTORE_GATE_RELEASE
+    node.lead()
+    node.choose(node.receive(Propose((OpenSession("c", 1, 60_000),))))
+    fast_path = LeaderFastPath(node.context, node.roles)
+    assert fast_path.fits("c", Submit((PAYMENT,), 7, 1))
+    node.choose(node.receive(Propose((FIRST_STEP,))))
+    assert not fast_path.fits("c", Submit((PAYMENT,), 7, 1))
