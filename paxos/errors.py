@@ -15,6 +15,9 @@ PaxosError
  +- MalformedError                bytes that are not a valid message
 """
 
+from enum import StrEnum
+from typing import Self
+
 OTHER_CLUSTER = "one of them has the directory of another cluster of this name, or of an earlier one"
 RESCUE_ADVICE = (
     "keep every directory, back up the survivors with redpaxos backup FILE, and only then restore a backup into a new "
@@ -22,12 +25,49 @@ RESCUE_ADVICE = (
 )
 """The advice after the loss of a majority. The survivors have writes that no earlier backup has."""
 NEW_CLUSTER_ADVICE = f"if a majority of the members is lost, {RESCUE_ADVICE}"
-REPLACE_ADVICE = (
-    f"start the node on an empty directory with --waits, and run redpaxos member replace NAME; {NEW_CLUSTER_ADVICE}"
-)
-"""The advice for a node whose store may have lost promises."""
 RESET_ADVICE = "start that cluster's nodes, or to reset it, stop all nodes and then empty their data directories"
 """The advice for a node that has seen a cluster which is now silent, and therefore will not bootstrap another."""
+
+
+class Remedy(StrEnum):
+    """A kind of remedy for an error. Its value is the advice for a node."""
+
+    # For a node whose store may have lost promises.
+    REPLACE = (
+        f"start the node on an empty directory with --waits, and run redpaxos member replace NAME; {NEW_CLUSTER_ADVICE}"
+    )
+    REJOIN = f"Start the node with --rejoins, which sets the store aside, or {REPLACE}"
+    FIND_STORE = (
+        "check its --data-dir, and that no other cluster has this name. "
+        f"If its disk is gone, it may have forgotten promises: then {REPLACE}"
+    )
+    BECOME_MEMBER = "to bootstrap a cluster, correct its name or --members; to join a cluster, add --waits"
+    MATCH_CLUSTER = "give each node its own directory"
+
+
+class Option(StrEnum):
+    """An option that an error refers to. Its value is the flag of the command line."""
+
+    CLUSTER_ID = "--cluster-id"
+    DATA_DIR = "--data-dir"
+    HTTP = "--http"
+    JOINS = "--joins"
+    MEMBERS = "--members"
+    REPLACES = "--replaces"
+
+
+class Diagnosis(str):
+    """An error's message, joined from plain text, remedies and options.
+
+    It keeps these parts, so that an interface other than the command line can give the advice in its own terms.
+    """
+
+    parts: tuple[str, ...]
+
+    def __new__(cls, *parts: str) -> Self:
+        message = super().__new__(cls, "".join(parts))
+        message.parts = parts
+        return message
 
 
 class PaxosError(Exception):
@@ -42,7 +82,7 @@ class StaleStoreError(InvariantViolation):
     """This node's log store is missing writes that the node made. `found` describes the evidence."""
 
     def __init__(self, found: str) -> None:
-        super().__init__(f"{found}: its log store is stale. Do not reuse it; {REPLACE_ADVICE}")
+        super().__init__(Diagnosis(f"{found}: its log store is stale. Do not reuse it; ", Remedy.REPLACE))
 
 
 class LogDiffersError(InvariantViolation):
@@ -50,8 +90,11 @@ class LogDiffersError(InvariantViolation):
 
     def __init__(self, slot: int) -> None:
         super().__init__(
-            f"log differs: up to slot {slot}, this node has other revisions, ids or values than most replicas. "
-            f"Check its disk, and do not reuse its directory; {REPLACE_ADVICE}"
+            Diagnosis(
+                f"log differs: up to slot {slot}, this node has other revisions, ids or values than most replicas. "
+                "Check its disk, and do not reuse its directory; ",
+                Remedy.REPLACE,
+            )
         )
 
 

@@ -48,7 +48,7 @@ from msgspec.structs import replace
 from redpaxos.actors.roles import Acceptor, Learner, Proposer
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.memory import MemoryStorage
-from redpaxos.actors.textbook.advice import explanation, reword, reworded
+from redpaxos.actors.textbook.advice import advise, explanation
 from redpaxos.actors.textbook.interception import Interceptor
 from redpaxos.actors.textbook.link import Link, LinkedTransport
 from redpaxos.actors.textbook.member import Member, name_of
@@ -63,6 +63,7 @@ from redpaxos.errors import AddressError, NodeFailedError, NotDoneError, Outcome
 from redpaxos.iteration import Iteration
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.node.config import changed_settings
+from redpaxos.node.retries import reason_of
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group
@@ -219,7 +220,8 @@ class Network:
             stores = _MemoryStores(config) if data_dir is None else disk_stores(Path(data_dir), config)
             node = _MemberNode(config, self(), stores)
         except (ConfigurationError, TransportUrlError) as error:
-            raise AddressError(reworded(str(error), role)) from error
+            advise(error, role)
+            raise AddressError(str(error)) from error
         node.directory = data_dir
         return node
 
@@ -339,10 +341,14 @@ class Recording:
         return events is not None
 
 
-def memory_network() -> Network:
-    """Return a network inside this process."""
-    hub = MemoryHub()
-    return Network(lambda: MemoryTransport(hub))
+def memory_network(*, cluster: str | None = None) -> Network:
+    """Return a network inside this process.
+
+    A `data_dir` belongs to one cluster, so pass a `cluster` name if a later run is to open the same directories. The
+    actors then also receive the messages of the log in on_receive().
+    """
+    connect = partial(MemoryTransport, MemoryHub())
+    return Network(connect) if cluster is None else Network(connect, cluster)
 
 
 def redis_network(client: Any, *, cluster: str | None = None, secret: bytes = b"") -> Network:
@@ -385,11 +391,16 @@ class _MemberNode(Node):
         self._interceptor = interceptor
         self._make_incarnation = partial(self._make_incarnation, make_cycle=interceptor.make_cycle)
 
+    def _fail(self, error: BaseException) -> None:
+        if self._interceptor is not None:
+            advise(reason_of(error), self._interceptor.role)
+            self._interceptor.note_failure(reason_of(error))
+        super()._fail(error)
+
     def _announce(self, failure: BaseException) -> None:
         super()._announce(failure)
         interceptor = self._interceptor
         if interceptor is not None and self.last_failure is not None and not interceptor.node_failure.done():
-            reword(self.last_failure, interceptor.role)
             interceptor.node_failure.set_result(self.last_failure)
 
 
@@ -428,9 +439,11 @@ class _Runtime:
         try:
             node.start()
         except ConfigurationError as error:
-            raise AddressError(reworded(str(error), self._role)) from error
+            advise(error, self._role)
+            raise AddressError(str(error)) from error
         except StorageError as error:
-            raise NodeFailedError(f"actor {self.name} cannot start: {reworded(str(error), self._role)}") from error
+            advise(error, self._role)
+            raise NodeFailedError(f"actor {self.name} cannot start: {error}") from error
         self._register()
         _wait_until(lambda: node.is_ready or node.failure is not None)
         if Acceptor.role in node.config.roles:

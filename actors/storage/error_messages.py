@@ -6,10 +6,10 @@ import sqlite3
 from pathlib import Path
 
 from redpaxos.actors.storage.base import StorageError, StoreDamagedError, StoreInUseError
-from redpaxos.paxos.errors import REPLACE_ADVICE
+from redpaxos.paxos.errors import Diagnosis, Remedy
 from redpaxos.transport.base import OPEN_FILES_ADVICE
 
-_NODE_IS_LOST = f"do not reuse this store; {REPLACE_ADVICE}"
+_NODE_IS_LOST = Diagnosis("do not reuse this store; ", Remedy.REPLACE)
 # SQLITE_ERROR means damage too: the statements are constants, so only a wrong schema makes one fail.
 _DAMAGED = ("SQLITE_CORRUPT", "SQLITE_NOTADB", "SQLITE_FORMAT", "SQLITE_TOOBIG", "SQLITE_ERROR")
 _IN_USE = ("SQLITE_BUSY", "SQLITE_LOCKED", "SQLITE_PROTOCOL")
@@ -23,30 +23,32 @@ _REFUSED = ("SQLITE_READONLY", "SQLITE_CANTOPEN", "SQLITE_PERM", "SQLITE_AUTH")
 def damaged(path: Path, found: str, expected: str, advice: str = _NODE_IS_LOST) -> StoreDamagedError:
     """Return the error for a store that contains data that was never written, or lacks data that was."""
     found = " ".join(found.split())[:200]  # Keep it to one short line, whatever the damaged file contains.
-    return StoreDamagedError(f"{path} is damaged: found {found}, expected {expected}; {advice}")
+    return StoreDamagedError(Diagnosis(f"{path} is damaged: found {found}, expected {expected}; ", advice))
 
 
 def incomplete(path: Path, found: str, expected: str) -> StoreDamagedError:
     """Return the error for a store that lacks a file. The file might have been left behind when the store was moved."""
-    advice = f"if the directory was moved, move all its files; if they are gone, {_NODE_IS_LOST}"
+    advice = Diagnosis("if the directory was moved, move all its files; if they are gone, ", _NODE_IS_LOST)
     return damaged(path, found, expected, advice)
 
 
 def stale_log(path: Path) -> StoreDamagedError:
     """Return the error for a store that has all its writes, but whose write-ahead log is older than the database."""
-    return StoreDamagedError(
+    problem = (
         f"{path} has a {path.name}-wal that is older than the database, which happens when one copy overwrites "
         "another: copy the stopped node's directory again with rsync --delete, or into an empty directory; if this "
-        f"is not a copy, {REPLACE_ADVICE}"
+        "is not a copy, "
     )
+    return StoreDamagedError(Diagnosis(problem, Remedy.REPLACE))
 
 
 def displaced(path: Path) -> StoreDamagedError:
     """Return the error for an open file that was deleted, moved or replaced."""
-    return StoreDamagedError(
+    problem = (
         f"{path} was deleted, moved or replaced while the node was running: start the node on its original files; if "
-        f"they are gone, {REPLACE_ADVICE}"
+        "they are gone, "
     )
+    return StoreDamagedError(Diagnosis(problem, Remedy.REPLACE))
 
 
 def store_in_use(path: Path) -> StoreInUseError:

@@ -6,6 +6,7 @@ The rules are in paxos/membership/eligibility.py, whose functions return an erro
 from collections.abc import Iterable, Mapping
 
 from redpaxos.actors.storage.base import OptionMismatchError, Storage, StoreMismatchError
+from redpaxos.paxos.errors import Diagnosis, Option
 from redpaxos.paxos.members import Membership, first_members
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
 from redpaxos.paxos.membership.changes import learned_members
@@ -54,7 +55,7 @@ def check_peer_stores(node: str, stores: Mapping[str, Storage]) -> None:
     """Raise StoreMismatchError if a store is stale, or has recorded a different id for this node's other store."""
     for name, store in stores.items():
         if StoreFacts(store).is_copied:
-            raise BannedStoreError(str(StoreBehindError(node, name, "another process")))
+            raise BannedStoreError(*StoreBehindError(node, name, "another process").args)
     objection = objection_to_stores(node, stores)
     if objection:
         raise StoreMismatchError(objection)
@@ -67,10 +68,8 @@ def check_cluster_id(node: str, stores: Mapping[str, Storage], given: str) -> No
     for name, store in stores.items():
         found = recorded_cluster_id(store.peer_stores())
         if found not in ("", given):
-            raise OptionMismatchError(
-                f"the {name} store of node {node} belongs to the cluster with the id {found}, expected {given}: "
-                "check --cluster-id and --data-dir"
-            )
+            problem = f"the {name} store of node {node} belongs to the cluster with the id {found}, expected {given}"
+            raise OptionMismatchError(Diagnosis(f"{problem}: check ", Option.CLUSTER_ID, " and ", Option.DATA_DIR))
 
 
 def cluster_id_for_actor(stores: Mapping[str, Storage], given: str = "") -> ClusterId:

@@ -24,6 +24,7 @@ from redpaxos.actors.storage.files import HeldFiles, create_directory, move_dura
 from redpaxos.actors.storage.guard import Guard
 from redpaxos.actors.storage.id_loading import load_ids
 from redpaxos.actors.storage.journal import create_journal, read_journal
+from redpaxos.paxos.errors import Diagnosis, Remedy
 from redpaxos.paxos.storage.formats import KNOWN_RELEASES, RELEASE, release_of_store, store_format
 from redpaxos.paxos.storage.records import Record
 
@@ -247,9 +248,8 @@ def _check_owner(path: Path, owner: Owner, cluster: str, node: str) -> None:
     ):
         if found != expected:
             mismatch = StoreMismatchError if kind == "file" else OptionMismatchError
-            raise mismatch(
-                f"{path} belongs to {kind} {found!r}, expected {expected!r}: give each node its own directory"
-            )
+            remedy = Remedy.MATCH_CLUSTER if kind == "cluster" else "give each node its own directory"
+            raise mismatch(Diagnosis(f"{path} belongs to {kind} {found!r}, expected {expected!r}: ", remedy))
 
 
 def _check_guard(path: Path, owner: Owner, guard: Guard) -> None:

@@ -1,53 +1,70 @@
 """Give the remedy for a member's failure in terms of start(), because a node's errors name command-line options."""
 
-from redpaxos.paxos.errors import REPLACE_ADVICE
-from redpaxos.paxos.membership.peers import LOST_STORE_ADVICE
+from typing import assert_never
 
+from redpaxos.paxos.errors import Diagnosis, Option, Remedy
+
+_NEW_NAME = "start the actor under a new name, with an empty data_dir"
+_NEW_ACCEPTOR = "start the acceptor on an empty data_dir with waits=True, and run redpaxos member replace NAME"
 _NAME_IS_TAKEN = (
     "another actor has or had this name, and the others remember its state. Give this actor a new name. To run under "
     "one name repeatedly, pass the same data_dir from the first start on"
 )
 _VOTES_ARE_MISSING = (
-    "another acceptor has or had this name, and this one lacks its promises and votes. An acceptor can start again "
-    "only with the data_dir that it had before. If it had none or has lost it, the other acceptors continue "
-    "without it"
+    "another acceptor has or had this name, and this one lacks its promises and votes. Pass the data_dir that it had "
+    f"before. If it had none or has lost it, continue with the other acceptors, or {_NEW_ACCEPTOR}"
 )
-_NEW_NAME = "start the actor under a new name, with an empty data_dir"
-_NEW_ACCEPTOR = "continue with the other acceptors, or replace this one with a node on an empty data_dir"
-_OPTIONS = {
-    "Start the node with --rejoins, which sets the store aside, or": "Do not reuse the store;",
-    ": to bootstrap a cluster, correct its name or --members; to join a cluster, add --waits": (
-        ": correct its name or `acceptors`"
-    ),
-    "--members": "`acceptors`",
-    "--data-dir": "data_dir",
-}
+_NAME_THE_CLUSTER = (
+    "to continue with this data_dir, pass the name of its cluster to the network, as in memory_network(cluster=NAME). "
+    "A network without that argument gets a new name each time"
+)
 
 
-def reworded(message: str, role: str) -> str:
-    """Return a node's error message with the advice that applies to a member."""
-    is_acceptor = role == "acceptor"
-    advice = {
-        LOST_STORE_ADVICE: _VOTES_ARE_MISSING if is_acceptor else _NAME_IS_TAKEN,
-        REPLACE_ADVICE: _NEW_ACCEPTOR if is_acceptor else _NEW_NAME,
-    }
-    for for_node, for_member in (advice | _OPTIONS).items():
-        message = message.replace(for_node, for_member)
-    return message
-
-
-def reword(error: BaseException, role: str) -> None:
-    """Replace the advice in the error itself, so that logs show the new advice too."""
-    error.args = tuple(reworded(each, role) if isinstance(each, str) else each for each in error.args)
+def advise(error: BaseException, role: str) -> None:
+    """Give a node's error the advice for a member with this role. The error changes, so that logs show it too."""
+    if diagnosis := _diagnosis_of(error):
+        error.args = (Diagnosis(_for_member(diagnosis, role)), *error.args[1:])
 
 
 def explanation(name: str, role: str, failure: BaseException, *, has_directory: bool) -> str:
     """Return the cause of a member's failure, and the remedy."""
     cause = f"actor {name} has failed with {type(failure).__name__}: {failure}".rstrip(".: ")
-    if "data_dir" in cause:  # The cause includes its own remedy.
+    if _diagnosis_of(failure):  # The cause includes its own remedy.
         return cause
     if has_directory:
         return f"{cause}. Fix the cause, and start the actor again with the same data_dir"
     if role == "acceptor":
         return f"{cause}. Its votes were in memory, and only an acceptor with a data_dir can start again"
     return f"{cause}. Fix the cause, and start the actor under a new name; only one with a data_dir can keep its name"
+
+
+def _diagnosis_of(error: BaseException) -> Diagnosis | None:
+    return error.args[0] if error.args and isinstance(error.args[0], Diagnosis) else None
+
+
+def _for_member(part: str, role: str) -> str:
+    match part:
+        case Diagnosis():
+            return "".join(_for_member(each, role) for each in part.parts)
+        case Remedy():
+            return _advice(part, is_acceptor=role == "acceptor")
+        case Option():
+            return "`acceptors`" if part is Option.MEMBERS else part.name.lower()
+    return part
+
+
+def _advice(remedy: Remedy, *, is_acceptor: bool) -> str:
+    replacement = _NEW_ACCEPTOR if is_acceptor else _NEW_NAME
+    match remedy:
+        case Remedy.REPLACE:
+            return replacement
+        case Remedy.REJOIN:
+            return f"Do not reuse the store; {replacement}"
+        case Remedy.FIND_STORE:
+            return _VOTES_ARE_MISSING if is_acceptor else _NAME_IS_TAKEN
+        case Remedy.BECOME_MEMBER:
+            return "to join a running cluster, pass waits=True; otherwise correct its name or `acceptors`"
+        case Remedy.MATCH_CLUSTER:
+            return _NAME_THE_CLUSTER
+        case _:
+            assert_never(remedy)

@@ -16,7 +16,7 @@ from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.incoming.mailbox import Item
 from redpaxos.actors.textbook import messages
-from redpaxos.actors.textbook.advice import reword
+from redpaxos.actors.textbook.advice import advise
 from redpaxos.actors.textbook.inbox import Inbox
 from redpaxos.actors.textbook.link import Link, LinkedTransport
 from redpaxos.actors.wiring import Wiring
@@ -88,7 +88,7 @@ class _DivertingCycle(Cycle):
         try:
             super().run()
         except Exception as error:
-            reword(error, self._interceptor.role)  # The error is not logged yet.
+            advise(error, self._interceptor.role)  # The error is not logged yet.
             self._interceptor.note_failure(error)
             raise
 

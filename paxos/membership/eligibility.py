@@ -5,10 +5,10 @@ Each function returns why the node must not start, or an empty string.
 
 from collections.abc import Mapping
 
+from redpaxos.paxos.errors import Diagnosis, Option, Remedy
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.membership.facts import StoreFacts
-from redpaxos.paxos.membership.peers import LOST_STORE_ADVICE
 from redpaxos.paxos.storage.reader import StoreReader
 
 
@@ -22,7 +22,9 @@ def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:
             found = other.identity.store_id
             expected = store.peer_stores().get(f"{node}/{name}", found)
             if expected != found:
-                return f"node {node} had the {name} store {expected}, this one is {found}: {LOST_STORE_ADVICE}"
+                return Diagnosis(
+                    f"node {node} had the {name} store {expected}, this one is {found}: ", Remedy.FIND_STORE
+                )
     return ""
 
 
@@ -39,10 +41,11 @@ def objection_to_correction(node: str, name: str, stores: Mapping[str, StoreRead
     if not facts.first_members or not has_taken_part:
         return ""
     expected = facts.later_members.shown or facts.first_members
-    advice = f"use --members {expected}"
+    advice = f" {expected}"
     if not is_used:
         advice += ", or if those were a mistake, remove this node's data directory, on which no other node relies yet"
-    return f"the {name} store of node {node} belongs to members {expected}, expected {asked.shown}: {advice}"
+    problem = f"the {name} store of node {node} belongs to members {expected}, expected {asked.shown}"
+    return Diagnosis(f"{problem}: use ", Option.MEMBERS, advice)
 
 
 def _is_used(store: StoreReader) -> bool:
@@ -70,7 +73,9 @@ def objection_to_voting(node: str, acceptor: StoreFacts, latest: Membership) -> 
     is_members_store = is_admitted or latest.store_of(node) == store_id
     # A store that no decision has named can be admitted only in the initial membership.
     if latest.number > 0 and not is_members_store:
-        return f"node {node} has acceptor store {store_id}, which never belonged to a member: {LOST_STORE_ADVICE}"
+        return Diagnosis(
+            f"node {node} has acceptor store {store_id}, which never belonged to a member: ", Remedy.FIND_STORE
+        )
     # A store that voted under a former member id has missed what was chosen since, even if the members name it.
     has_former_member_id = node in latest.returned and not acceptor.has_member_id(latest.member_id_of(node))
     if is_admitted and has_former_member_id:

@@ -18,7 +18,7 @@ from typing import Protocol
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE, Send
-from redpaxos.paxos.errors import REPLACE_ADVICE, MalformedError, PaxosError
+from redpaxos.paxos.errors import Diagnosis, MalformedError, PaxosError, Remedy
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE, should_remember_store
 from redpaxos.paxos.membership.facts import StoreFacts
@@ -32,11 +32,6 @@ from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
 from redpaxos.paxos.storage.formats import recorded_release
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import PeerStore
-
-LOST_STORE_ADVICE = (
-    "check its --data-dir, and that no other cluster has this name. "
-    f"If its disk is gone, it may have forgotten promises: then {REPLACE_ADVICE}"
-)
 
 _KNOWN_COUNT = 1000
 """After this many envelopes, a node's known store counts as in use, even if another store has the same name."""
@@ -59,8 +54,11 @@ class StoreBehindError(PeerStoreMismatchError):
 
     def __init__(self, node: str, store: str, reporter: str) -> None:
         super().__init__(
-            f"the {store} store of node {node} is stale: it lacks writes that {reporter} knew of, and may have "
-            f"forgotten promises. Start the node with --rejoins, which sets the store aside, or {REPLACE_ADVICE}"
+            Diagnosis(
+                f"the {store} store of node {node} is stale: it lacks writes that {reporter} knew of, and may have "
+                "forgotten promises. ",
+                Remedy.REJOIN,
+            )
         )
 
 
@@ -409,7 +407,7 @@ class Peers(RefusalNotes):
         self._rejected_by |= {source} & members
         is_unadmitted = self._store == ACCEPTOR_STORE and not StoreFacts(self._store_reader).is_admitted
         if is_unadmitted or not self._quorum.prepared(members - self._rejected_by):
-            raise PeerStoreMismatchError(f"node {self._node} {warning}: {LOST_STORE_ADVICE}")
+            raise PeerStoreMismatchError(Diagnosis(f"node {self._node} {warning}: ", Remedy.FIND_STORE))
         # A quorum still accepts this store.
         # The others may have seen an empty disk under this name, or run on another cluster's directory.
         return warning
@@ -439,7 +437,7 @@ class Peers(RefusalNotes):
             if not self._quorum.prepared(self._quorum.members - self._rejected_by):
                 others = ", ".join(sorted(self._rejected_by))
                 raise PeerStoreMismatchError(
-                    f"node {self._node} and {others} do not know each other's stores: {LOST_STORE_ADVICE}"
+                    Diagnosis(f"node {self._node} and {others} do not know each other's stores: ", Remedy.FIND_STORE)
                 )
         return bool(theirs)
 

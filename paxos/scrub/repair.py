@@ -13,7 +13,7 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import chosen_checksum, decode_batch, is_reduced
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, StartTimer, sending, sending_local
-from redpaxos.paxos.errors import REPLACE_ADVICE, UnrepairableError
+from redpaxos.paxos.errors import Diagnosis, Remedy, UnrepairableError
 from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
 from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, VoteCopy
 from redpaxos.paxos.releases import STORE_CHECK_RELEASE
@@ -208,8 +208,11 @@ class Repair:
         self.damaged[damage] = failure_count if has_failed else 0
         if self.damaged[damage] >= FAILED_ATTEMPT_COUNT:
             raise UnrepairableError(
-                f"{DamageFound(damage)}, and no node has a copy to repair it: keep this directory, and first save the "
-                f"data (docs/backup.md#an-entry-is-damaged); if other nodes can continue, {REPLACE_ADVICE}"
+                Diagnosis(
+                    f"{DamageFound(damage)}, and no node has a copy to repair it: keep this directory, and first save "
+                    "the data (docs/backup.md#an-entry-is-damaged); if other nodes can continue, ",
+                    Remedy.REPLACE,
+                )
             )
 
     def _asked_stores(self, attempt: _Attempt) -> set[str]:

@@ -13,7 +13,7 @@ from redpaxos.channels.names import check_name
 from redpaxos.errors import AddressError
 from redpaxos.paxos.aliases import resolve_aliases
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.errors import ConfigurationError, Diagnosis, Option, Remedy
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
@@ -83,17 +83,14 @@ class NodeConfig(Struct, frozen=True):
         if not self.roles or set(self.roles) - set(ROLES):
             raise ConfigurationError(f"roles {','.join(self.roles) or '(none)'}: choose among {','.join(ROLES)}")
         if self.replaces and self.joins:
-            raise ConfigurationError(
-                "use either --replaces or --joins: a new node takes the place of a member, or is an additional one"
-            )
+            reason = "a new node takes the place of a member, or is an additional one"
+            raise ConfigurationError(Diagnosis("use either ", Option.REPLACES, " or ", Option.JOINS, f": {reason}"))
         # A node that has joined later, or is about to, need not be named in `members`.
         is_newcomer = self.is_newcomer or self.seeks_seat
         may_be_member = self.name in self.members or is_newcomer
         if "acceptor" in self.roles and not may_be_member:
             reason = f"node {self.name} is not among the members {','.join(self.members)}, so it cannot be an acceptor"
-            raise ConfigurationError(
-                f"{reason}: to bootstrap a cluster, correct its name or --members; to join a cluster, add --waits"
-            )
+            raise ConfigurationError(Diagnosis(f"{reason}: ", Remedy.BECOME_MEMBER))
         if "acceptor" not in self.roles and is_newcomer:
             raise ConfigurationError(f"node {self.name} would be a member without an acceptor, so it could not vote")
         if self.storage not in STORAGES:
@@ -103,9 +100,8 @@ class NodeConfig(Struct, frozen=True):
         host, _, port = self.http.rpartition(":")
         is_address = bool(host) and port.isdecimal() and int(port) < _PORT_END
         if self.http and not is_address:
-            raise ConfigurationError(
-                f"--http: cannot listen on {self.http!r}, which is not HOST:PORT, such as 127.0.0.1:9400"
-            )
+            reason = f"cannot listen on {self.http!r}, which is not HOST:PORT, such as 127.0.0.1:9400"
+            raise ConfigurationError(Diagnosis(Option.HTTP, f": {reason}"))
         self.settings.apply_aliases()
         settings = replace(self.settings, **settings_as_numbers(self.settings.as_dict())).checked()
         cluster_id = checked_cluster_id(self.cluster_id)

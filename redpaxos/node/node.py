@@ -34,7 +34,7 @@ from redpaxos.node.monitor import Monitor
 from redpaxos.node.retries import PortTakenError, RetryPauses, Standby, can_pass, is_wrong_option, reason_of
 from redpaxos.node.stores import DiskStores, MakeStorage
 from redpaxos.paxos.context import Machines
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.errors import ConfigurationError, Diagnosis, Option
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.rpc.futures import SLICE_SECONDS, TIMEOUT_SECONDS
@@ -485,7 +485,7 @@ class Node:
             server = MonitorServer(host.strip("[]"), int(port), monitor)  # An IPv6 address is given in brackets.
         except (OSError, TypeError) as error:  # A socket raises TypeError for a host name that it cannot encode.
             kind = PortTakenError if getattr(error, "errno", 0) == errno.EADDRINUSE else ConfigurationError
-            raise kind(f"--http: cannot listen on {self.config.http}: {error}") from error
+            raise kind(Diagnosis(Option.HTTP, f": cannot listen on {self.config.http}: {error}")) from error
         held.callback(server.stop)
         server.start()
         # A forked child must not keep the port after this process has died.

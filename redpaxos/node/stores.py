@@ -16,7 +16,7 @@ from redpaxos.actors.storage.opening import beside
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.actors.storage.system import require_disk_stores
 from redpaxos.node.config import STORAGES, NodeConfig
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.errors import ConfigurationError, Diagnosis, Option
 
 _log = logging.getLogger("redpaxos")
 
@@ -151,7 +151,7 @@ def usable(directory: Path) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        raise ConfigurationError(f"--data-dir: cannot use {directory}: {error.strerror}") from error
+        raise ConfigurationError(Diagnosis(Option.DATA_DIR, f": cannot use {directory}: {error.strerror}")) from error
 
 
 def _sync_path(directory: Path) -> None:

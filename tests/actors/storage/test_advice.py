@@ -9,11 +9,11 @@ from redpaxos.actors.storage.error_messages import damaged
 from redpaxos.actors.storage.membership import check_members
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.errors import StaleStoreError
+from redpaxos.paxos.errors import Remedy, StaleStoreError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import encode_members, first_members
 from redpaxos.paxos.membership.facts import ADMITTED
-from redpaxos.paxos.membership.peers import LOST_STORE_ADVICE, StoreBehindError
+from redpaxos.paxos.membership.peers import StoreBehindError
 from redpaxos.paxos.storage.records import Learned, PeerStore, Promised, Record, RoundUsed, Voted
 
 TYPO = ("n1", "n2", "n4")
@@ -57,7 +57,7 @@ def test_the_advice_never_says_to_remove_a_directory_that_others_rely_on(store: 
 @pytest.mark.parametrize(
     "message",
     [
-        LOST_STORE_ADVICE,
+        Remedy.FIND_STORE,
         str(StoreBehindError("n1", "log", "n2")),
         str(StaleStoreError("a gap")),
         str(damaged(Path("x"), "a", "b")),
