@@ -338,6 +338,8 @@ class _Recovery:
             for learned in page:
                 batch = unchecked_batch(learned.value)
                 self._record_machines(batch)
+                # The first step of a restore consults the log's hash, to find out whether the log has entries.
+                executor.digests.add_slot(learned, batch)
                 executor.execute(learned.slot, batch, is_replay=True)
             slot = page[-1].slot + 1
         return executor

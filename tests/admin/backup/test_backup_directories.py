@@ -18,13 +18,13 @@ from redpaxos.paxos.ballot import FORGOTTEN
 from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import Put, encode
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, Restore, SavedKey, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.membership.facts import StoreFacts
-from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.releases import APPEND_RELEASE, RESTORE_GATE_RELEASE
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import Learned, Promised, Truncated, Voted
-from redpaxos.paxos.values import Append, Command, Trim, Upgrade
+from redpaxos.paxos.values import Append, Command, OpenSession, Operations, Trim, Upgrade
 from redpaxos.transport.open import open_transport
 from tests.admin.backup.stopped_nodes import backup_of, data_in, learned, voted
 from tests.helpers.cluster import Cluster
@@ -97,6 +97,21 @@ def test_a_slot_purged_on_only_one_node_does_not_indicate_a_foreign_cluster(dire
     purged = directory("n2", log=[*log_with(make("a", trimmed_value(b"1")), Trim(2, 1)), trim])
     (entry,) = backup_of(behind, purged).records(EntryRecord)
     assert (entry.id, entry.json) == ("a", trimmed_value(b"1").decode())
+
+
+@pytest.mark.parametrize("learned_count", [0, 1, 2])
+@pytest.mark.parametrize(("entries", "keys"), [((), ["order"]), ((RED,), [])], ids=["empty log", "used log"])
+def test_a_restore_in_the_log_has_the_same_outcome_as_on_the_nodes(directory, learned_count, entries, keys):
+    steps = Restore("x", 0), Restore("x", 1, (SavedKey("order", b"paid", 1, 1, 1, 0),), is_last=True)
+    start = batch(Upgrade(RESTORE_GATE_RELEASE), *entries, OpenSession("restore", 1, 60_000))
+    restore = batch(Operations(1, 1, 1, KEY_VALUE, tuple(map(encode, steps))))
+    log = [
+        Learned(LOG, 0, FIRST, start, 1, len(entries), tuple((entry.id, 1) for entry in entries)),
+        Learned(LOG, 1, FIRST, restore, 1 + len(entries), 0, ()),
+    ]
+    votes = [Voted(LOG, each.slot, FIRST, each.value) for each in log]
+    backup = backup_of(directory("n1", log=log[:learned_count], acceptor=votes))
+    assert [key.key for key in backup.records(KeyRecord)] == keys
 
 
 def test_a_forgotten_decree_overrides_a_learned_value_which_overrides_the_latest_vote(directory):
