@@ -17,15 +17,21 @@ class _EntryFuture(asyncio.Future[Decision]):
     """The future of a value. It notes whether the program waits for it, which always adds a callback."""
 
     is_awaited = False
+    sent: Future[Decision]  # The future of the synchronous producer.
+
+    def done(self) -> bool:
+        if not super().done():
+            self.sent.done()  # Tells the producer that the program polls.
+        return super().done()
 
     def add_done_callback(self, callback: Callable[[Self], object], /, **options: Any) -> None:
         self.is_awaited = True
         super().add_done_callback(callback, **options)
 
 
-def _has_waiter(futures: deque[tuple[Future[Decision], _EntryFuture]]) -> bool:
+def _has_waiter(futures: deque[_EntryFuture]) -> bool:
     """Return whether the program waits for a pending value. The client's thread calls this, and so needs a copy."""
-    return any(future.is_awaited and not sent.done() and not future.done() for sent, future in futures.copy())
+    return any(future.is_awaited and not future.sent.done() and not future.done() for future in futures.copy())
 
 
 class Producer(AsyncWrapper[producer.Producer]):
@@ -41,8 +47,8 @@ class Producer(AsyncWrapper[producer.Producer]):
     def __init__(self, wrapped: producer.Producer) -> None:
         super().__init__(wrapped)
         self._send_lock = asyncio.Lock()  # Preserves the order of the tasks that wait for buffer space.
-        # The synchronous futures in completion order, each paired with the future returned to the caller.
-        self._futures: deque[tuple[Future[Decision], _EntryFuture]] = deque()
+        # The futures that were returned to the caller, in completion order.
+        self._futures: deque[_EntryFuture] = deque()
         wrapped._queue.has_waiter = partial(_has_waiter, self._futures)  # noqa: SLF001 - the producer that this wraps.
         self._is_waking = False  # Whether the loop was asked to call _copy_outcomes(), and has not done so yet.
 
@@ -71,7 +77,8 @@ class Producer(AsyncWrapper[producer.Producer]):
                 await run_in_greenlet(self._wrapped._await_room)  # noqa: SLF001
             sent = self._wrapped._enqueue(value)  # noqa: SLF001
         future = _EntryFuture(loop=loop)
-        self._futures.append((sent, future))
+        future.sent = sent
+        self._futures.append(future)
         sent.add_done_callback(partial(self._wake, loop))
         return future
 
@@ -107,12 +114,12 @@ class Producer(AsyncWrapper[producer.Producer]):
 
     def _copy_outcomes(self) -> None:
         self._is_waking = False
-        while self._futures and self._futures[0][0].done():
-            sent, future = self._futures.popleft()
+        while self._futures and producer.has_outcome(self._futures[0].sent):
+            future = self._futures.popleft()
             if future.done():
                 continue  # Its caller has cancelled it.
-            if (error := sent.exception()) is None:
-                future.set_result(sent.result())
+            if (error := future.sent.exception()) is None:
+                future.set_result(future.sent.result())
             else:
                 future.set_exception(error)
                 future.exception()  # The producer raises the failure, so asyncio need not log it for each value.

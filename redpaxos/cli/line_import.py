@@ -20,7 +20,7 @@ from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_result
 from redpaxos.cli.pipes import interruptible
 from redpaxos.client import Client, thread_of
-from redpaxos.client.producer import ID_CHARACTERS, Producer
+from redpaxos.client.producer import ID_CHARACTERS, Producer, has_outcome
 from redpaxos.decisions import Decision
 from redpaxos.errors import ConflictError, IdUsedError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.paxos.settings import Settings
@@ -54,7 +54,7 @@ class _Tally:
         """Count the pending lines that are committed, in order, and stop at the first that is in flight or failed."""
         while self.pending:
             _, future = self.pending[0]
-            if not future.done() or future.exception() is not None:
+            if not has_outcome(future) or future.exception() is not None:
                 return
             self.pending.popleft()
             entry = future.result()
@@ -72,7 +72,7 @@ class _Tally:
     def check(self) -> None:
         """Count the committed lines, and raise the error of the first line that failed."""
         self.collect()
-        if self.pending and self.pending[0][1].done():
+        if self.pending and has_outcome(self.pending[0][1]):
             self.pending[0][1].result()
 
     def failed_lines(self, error: RedpaxosError) -> tuple[int, int]:

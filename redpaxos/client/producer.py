@@ -25,6 +25,31 @@ _WAITING_COUNT = 10_000
 _WAITING_BYTES = 8 * 1024 * 1024
 
 
+class _ValueFuture(InterruptibleFuture[Decision]):
+    """The future of a value. It reports polls to the queue, which must not let a polling program wait forever."""
+
+    def __init__(self, queue: ProducerQueue) -> None:
+        super().__init__()
+        self._queue = queue
+
+    def done(self) -> bool:
+        if not self.outcomes:
+            self._queue.is_polled = True
+        return bool(self.outcomes)
+
+    def running(self) -> bool:
+        return not self.done()
+
+    def sleep(self, timeout: float | None) -> None:
+        self._queue.is_polled = True  # The queue would miss a wait with a short timeout.
+        super().sleep(timeout)
+
+
+def has_outcome(future: Future[Decision]) -> bool:
+    """Return whether a value's future is done. Unlike its done(), this does not count as waiting for the value."""
+    return Future.done(future)
+
+
 class Producer(Described):
     """Appends values to the log in the order of the send() calls, each once. `Client.producer` creates one.
 
@@ -42,8 +67,8 @@ class Producer(Described):
     - A future succeeds only if its value is in the log. If an earlier producer with this id has appended the value, and
       it is trimmed, one digest may cover many values. Their futures wait until all of them are sent, even after a
       flush(). They fail with OutcomeUnknownError if the producer is closed first, or if it gets no value within its
-      timeout while one of them is awaited or has a callback. If the value is older than `duplicate_window_days` too,
-      its `revision` and `version` may be 0.
+      timeout while one of them is awaited or has a callback, or within twice that time while one is polled. If the
+      value is older than `duplicate_window_days` too, its `revision` and `version` may be 0.
     - A resent value whose entry is trimmed must have exactly the same JSON text. The entry of a resent value has
       `is_repeat`.
     - The cluster keeps the progress of an id in the key `ids/producer/#/ID`, of at most about 3 KB. The key lasts
@@ -142,7 +167,7 @@ class Producer(Described):
         except RejectedError as error:
             self._refusal = copy(error)
             raise
-        future: InterruptibleFuture[Decision] = InterruptibleFuture()
+        future = _ValueFuture(self._queue)
         thread.posted_bytes += len(text)
         thread.post(self._queue.add, text, future, reply=future)
         if thread.is_closed:  # The client may shut down without passing the value to the queue.

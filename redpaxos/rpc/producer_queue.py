@@ -64,7 +64,7 @@ class _Flush(NamedTuple):
 class ProducerQueue:
     """The pending values of one producer.
 
-    Other threads may only read its public attributes, and set `is_reported` and `has_waiter`.
+    Other threads may only read its public attributes, and set `is_reported`, `is_polled` and `has_waiter`.
     """
 
     def __init__(
@@ -83,6 +83,7 @@ class ProducerQueue:
         self.error: Exception | None = None  # The error of the first value that failed.
         self.is_reported = False  # Whether that error was raised to the program, or logged.
         self.progress: Reply[None] = Reply()  # Finished and replaced whenever values leave the queue.
+        self.is_polled = False  # Set whenever the program checks a value's future, and finds it pending.
         # Tells whether the program waits for a held value, if the program has other futures than those given to add().
         self.has_waiter: Callable[[], bool] | None = None
         self._engine = engine
@@ -363,10 +364,15 @@ class ProducerQueue:
         deadline = self._loop.now + timeout
         # Without a timeout, a program that waits for a held value's future would otherwise hang silently.
         warn_at = self._loop.now + _HELD_WARNING_SECONDS if self._held else math.inf
+        # A program may check its futures just before it pauses, so only polls after the first timeout count as waiting.
+        counts_polls = False
         while not self.values:
             self._finish_flushes()
             # A slow source may pause for any time. A program that waits for a held value would wait forever.
-            if self._loop.now >= deadline and not self._is_held_value_awaited():
+            is_polling = counts_polls and self.is_polled
+            if self._loop.now >= deadline and not is_polling and not self._is_held_value_awaited():
+                counts_polls = True
+                self.is_polled = False
                 deadline = self._loop.now + max(timeout, PAUSE_SECONDS)
             is_closing = self._is_abandoned or any(flush.is_closing for flush in self._flushes)
             if self._held and (is_closing or self._loop.now >= deadline):
@@ -450,7 +456,7 @@ class ProducerQueue:
         flushes = self._flushes
         self._flushes = []
         for flush in flushes:
-            if flush.last.done() or not (self.values or flush.is_closing):
+            if flush.last.outcomes or not (self.values or flush.is_closing):
                 self._loop.soon(flush.reply.finish)
             else:
                 self._flushes.append(flush)

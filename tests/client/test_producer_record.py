@@ -175,6 +175,41 @@ def test_waiting_for_a_value_that_cannot_be_compared_yet_fails_instead_of_hangin
         future.result(0)
 
 
+@pytest.mark.parametrize("is_done", [lambda one: one.done(), lambda one: not one.running()], ids=["done", "running"])
+def test_polling_a_value_that_cannot_be_compared_yet_fails_instead_of_hanging(trimmed: Client, is_done) -> None:
+    producer = trimmed.producer(id="p", timeout=2)
+    producer.send(0)
+    future = producer.send(1)
+    eventually(lambda: is_done(future), 20)
+    with pytest.raises(OutcomeUnknownError, match="got no value"):
+        future.result(0)
+
+
+def test_a_task_that_polls_such_a_value_fails_too(trimmed: Client) -> None:
+    async def main() -> None:
+        producer = redpaxos.asyncio.Client(trimmed).producer(id="p", timeout=2)
+        await producer.send(0)
+        future = await producer.send(1)
+        await asyncio.to_thread(eventually, future.done, 20)
+        with pytest.raises(OutcomeUnknownError, match="got no value"):
+            future.result()
+
+    asyncio.run(main())
+
+
+def test_a_program_may_check_a_value_and_then_pause_while_it_flushes(trimmed: Client, monkeypatch, caplog) -> None:
+    monkeypatch.setattr("redpaxos.rpc.producer_queue._HELD_WARNING_SECONDS", 4.5)
+    with trimmed.producer(id="p", timeout=2) as producer:
+        producer.send(0)
+        future = producer.send(1)
+        producer.flush()
+        assert not future.done()
+        eventually(lambda: producer.flush() or "needs its values" in caplog.text, 60)
+        for value in range(2, 11):
+            producer.send(value)
+    assert [entry.value for entry in trimmed.log(None)] == [10]
+
+
 def test_a_task_may_pause_among_trimmed_values_unless_it_awaits_one(trimmed: Client, monkeypatch, caplog) -> None:
     monkeypatch.setattr("redpaxos.rpc.producer_queue._HELD_WARNING_SECONDS", 2.5)
 
