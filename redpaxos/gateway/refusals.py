@@ -1,6 +1,7 @@
 """Convert an exception to an error reply. The error's first word gives the outcome of the command."""
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.paxos.messages.reads import RESTORING
 
 _SHOWN_BYTES = 100
 
@@ -13,9 +14,11 @@ class RefusalError(RejectedError):
         self.code = code
 
 
-def error_reply(error: RedpaxosError) -> bytes:
-    """Return the reply for an error."""
+def error_reply(error: RedpaxosError, *, awaits_restore: bool = False) -> bytes:
+    """Return the reply for an error. With `awaits_restore`, a timeout names the restore as its cause."""
     text = " ".join(str(error).split())  # A line break would terminate the reply.
+    if awaits_restore and isinstance(error, NotDoneError | OutcomeUnknownError) and RESTORING not in text:
+        text += f" ({RESTORING})"
     return f"-{_code_of(error)} {text}\r\n".encode(errors="replace")
 
 

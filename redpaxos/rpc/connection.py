@@ -23,7 +23,7 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import RegisterStore
-from redpaxos.paxos.messages.reads import RESTORE_NOTICE, RESTORING
+from redpaxos.paxos.messages.reads import RESTORING, Answer
 from redpaxos.paxos.messages.wire import (
     AskReport,
     Call,
@@ -276,7 +276,7 @@ class Connection:
             if is_logged:
                 self._log_message(envelope.source, group_message.group, group_message.message)
             topic = topic_of(group_message.group, group_message.message)
-            if topic == RESTORE_NOTICE.number and group_message.message == RESTORE_NOTICE:
+            if type(group_message.message) is Answer and group_message.message.delay == RESTORING:
                 self._restore_noticed_at = self.loop.now
             for listener in tuple(self._listeners.get(topic, ())):  # A copy, because a listener may stop listening.
                 listener(envelope.source, group_message.message)

@@ -38,6 +38,11 @@ class LoopStore:
         self._loop = asyncio.get_running_loop()
         self._loop_thread_id = threading.get_ident()
 
+    @property
+    def awaits_restore(self) -> bool:
+        """Whether a node has just declined a request because a backup is being restored."""
+        return self._engine.connection.awaits_restore
+
     def require_connection(self) -> None:
         """Raise NotDoneError if the gateway is cut off from the cluster. This sends nothing."""
         if self.is_cut_off:

@@ -295,7 +295,7 @@ class Dispatcher:
             self._counts.outcomes["done"] += 1
             return result
         self._counts.outcomes[outcome_of(result)] += 1
-        return error_reply(result)
+        return error_reply(result, awaits_restore=self._parts.store.awaits_restore)
 
     def _handler_for(self, command: bytes) -> _Handler:
         """Return a command's handler. Raises RefusalError if the command is not allowed in the connection's state."""
