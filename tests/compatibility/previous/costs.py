@@ -14,6 +14,12 @@ Costs = dict[str, float]
 
 # Sizes vary with drawn ids and with the moments of snapshots. Counts must not rise at all.
 BYTES_TOLERANCE = 0.05
+# A comparison cannot notice a fault that the previous release has too. So these costs are also limited to a share of
+# another cost of the same run. About 0.39 of the files remains after the trim.
+SHARES = {
+    "quota bytes after producers too": (1.0, "quota bytes of keys and a queue"),
+    "disk bytes after a trim": (0.6, "disk bytes before a trim"),
+}
 
 
 def measure(parent: Path) -> Costs:
@@ -29,8 +35,11 @@ def measure(parent: Path) -> Costs:
 
 
 def risen(before: Costs, now: Costs) -> list[str]:
-    """Return the names of the costs that have risen."""
+    """Return the names of the costs that have risen, or that exceed their share of another cost."""
     limits = {name: cost * (1 + BYTES_TOLERANCE) if "bytes" in name else cost for name, cost in before.items()}
+    for name in limits.keys() & SHARES.keys():
+        share, other = SHARES[name]
+        limits[name] = min(limits[name], share * now[other])
     return [name for name, limit in limits.items() if now[name] > limit]
 
 
