@@ -88,8 +88,8 @@ constraints: | $(BIN)/python ## Pin the newest dependencies in constraints.txt; 
 site: $(VENV)/.ready-dev ## Build the documentation and the generated references in build/site
 	@$(BIN)/sphinx-build --quiet --fail-on-warning --conf-dir docs . build/site
 
-prove: $(VENV)/.ready-dev ## Run the full verification before a release (hours, resumable); LARGE=1 takes days
-	@$(BIN)/python -m tests.verification.prove $(if $(LARGE),--large --directory proof/large)
+prove: $(VENV)/.ready-dev ## Run every verification engine before a release (resumable); FULL=1 takes hours, LARGE=1 days
+	@$(BIN)/python -m tests.verification.prove $(if $(LARGE),--large --directory proof/large,$(if $(FULL),--full --directory proof/full))
 
 # `make mutate MUTANTS='paxos.consensus.acceptor*'` runs a subset. An interrupted run resumes.
 mutate: $(VENV)/.ready-dev ## Run mutation testing on the protocol (hours, resumable)

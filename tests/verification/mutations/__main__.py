@@ -1,6 +1,6 @@
 """Run the general engines on the mutants that the ledger does not list for them, and record those that they catch.
 
-`python -m tests.verification.prove.mutations` rechecks the existing entries.
+`python -m tests.verification.prove.mutations --record` rechecks the entries, and records their seeds.
 """
 
 from argparse import ArgumentParser
@@ -52,7 +52,7 @@ def main() -> int:
     for part, ended in read_kept(given.kept).items():
         if part in parts and ended.text != NOT_FOUND:
             name, engine = parts[part].args
-            ledger.setdefault(name, []).append(engine)
+            ledger.setdefault(name, {})[engine] = None
     ledgers.write(ledger)
     click.echo(
         f"the general engines find {len(ledger)} of {len(MUTANTS)} mutants; the minimum is {ledgers.LEAST_FOUND}"

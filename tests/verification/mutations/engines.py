@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from redpaxos.simulation.runs.simulation import Result, run
 from tests.recipes.simulation import run as run_recipe
 from tests.simulation.classes.running import run as run_classes
-from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO
+from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
 from tests.verification.mutations.catalogue import classes
 from tests.verification.mutations.catalogue.all import BY_NAME
@@ -71,10 +71,10 @@ def simulate(seed_count: int = SEED_COUNT, run: Callable[[int], Result] = run) -
     return Finding("", seed_count)
 
 
-def explore(state_count: int = STATE_COUNT) -> Finding:
+def explore(state_count: int = STATE_COUNT, cases: Iterable[Case] = CASES) -> Finding:
     """Explore every schedule of a few small cases, shortest first."""
     total = 0
-    for case in CASES:
+    for case in cases:
         try:
             with _limited(STATE_SECONDS * state_count):
                 result = search(case, states=state_count)
@@ -109,9 +109,9 @@ def applies(engine: str, mutant: Mutant) -> bool:
     return engine != "search" or mutant.module.startswith(SEARCHED)
 
 
-def find(name: str, engine: str, shares: Iterable[float] = SHARES) -> str:
+def find(name: str, engine: str) -> str:
     """Run an engine against a mutant with each share of its budget in turn. Return the violation, if any."""
-    for share in shares:
+    for share in SHARES:
         with mutated(BY_NAME[name]):
             finding = ENGINES[engine](round(BUDGETS[engine] * share))
         if finding.found:

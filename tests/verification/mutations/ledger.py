@@ -10,8 +10,11 @@ LEAST_FOUND = 45
 """The minimum number of mutants that the general engines must catch."""
 LEDGER = Path(__file__).with_name("ledger.json")
 
-Ledger = dict[str, list[str]]
-"""The engines that catch each mutant, by its name. Mutants that no engine catches are omitted."""
+Ledger = dict[str, dict[str, list[int] | None]]
+"""The engines that catch each mutant, by its name. Mutants that no engine catches are omitted.
+
+One of the engines has the number and variant of a seed that catches the mutant, once a search has recorded it.
+"""
 
 HEAD = """# Mutants
 
@@ -45,7 +48,7 @@ def read() -> Ledger:
 def write(ledger: Ledger) -> None:
     """Save the ledger with one mutant per line."""
     lines = ",\n".join(
-        f" {json.dumps(name)}: {json.dumps(sorted(engines))}" for name, engines in sorted(ledger.items())
+        f" {json.dumps(name)}: {json.dumps(engines, sort_keys=True)}" for name, engines in sorted(ledger.items())
     )
     write_whole(LEDGER, f"{{\n{lines}\n}}\n".encode())
 

@@ -20,10 +20,10 @@ if __name__ == "__main__":
     if not (is_there("Linux") and is_there("cc")):
         sys.exit("power failures need Linux, and a C compiler named cc on the PATH")
     parts = {f"control, {layout}": partial(control, arguments.seed, layout, "journal") for layout in LAYOUTS}
-    kinds = cycle(product(("journal", "sqlite"), LAYOUTS))
-    for (seed, end), (storage, layout) in zip(
-        spans(arguments.count, FAILURES_PER_CLUSTER, arguments.seed), kinds, strict=False
-    ):
+    kinds = list(product(("journal", "sqlite"), LAYOUTS))
+    # A short run also covers every kind of cluster.
+    failure_count = min(FAILURES_PER_CLUSTER, max(1, arguments.count // len(kinds)))
+    for (seed, end), (storage, layout) in zip(spans(arguments.count, failure_count, arguments.seed), cycle(kinds)):
         parts[f"seed {seed}, {layout}, {storage}, {end - seed} failures"] = partial(
             part, seed, layout, storage, end - seed
         )

@@ -1,11 +1,11 @@
 """The long verification run: `python -m tests.verification.prove`, or `make prove`.
 
-It takes many hours on two cores, or days with `--large`. It can be stopped at any time, and resumes where it left off.
+The default counts are sized for half an hour on two fast cores. It takes hours with `--full`, and days with `--large`.
+It can be stopped at any time, and resumes where it left off.
 
-The engines run one after another, each up to its count, and show their progress. Their output is in proof/ENGINE.log,
-and their results in proof/results.json. `--scale 0.01` runs a hundredth of each, to check that they all work. Each
-failure is printed with the command that reproduces it. Work that has passed is not repeated, even if the code has
-changed. To verify other code, with new seeds, remove proof/.
+Each engine runs up to its count, even if another has failed. The output is in proof/ENGINE.log, and the results are in
+proof/results.json. Each failure is printed with the command that reproduces it. Work that has passed is not repeated,
+even if the code has changed. To verify other code, with new seeds, remove proof/.
 """
 
 import fcntl
@@ -15,9 +15,12 @@ import signal
 import subprocess
 import sys
 import time
-from contextlib import suppress
+from collections.abc import Iterator
+from concurrent.futures import CancelledError, Future, ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from secrets import randbelow
+from threading import Event
 from typing import BinaryIO
 
 import click
@@ -25,7 +28,7 @@ import msgspec
 from msgspec import Struct
 
 from tests.helpers.parts import REPEAT, write_json
-from tests.verification.prove.engines import ENGINES, LARGE_COUNTS, Engine
+from tests.verification.prove.engines import ENGINES, FULL_COUNTS, IN_BACKGROUND, LARGE_COUNTS, Engine
 from tests.verification.prove.standing import ShowProgress, last_line, shown
 
 _NAMES = [engine.name for engine in ENGINES]
@@ -78,6 +81,22 @@ def run_engine(
     return Ended(count, process.returncode, round(time.monotonic() - began, 1), last_line(log, first_byte), repeat)
 
 
+@contextmanager
+def in_background(engine: Engine, count: int, directory: Path, seed: int) -> Iterator[Future[Ended]]:
+    """Run an engine during the block, and stop it if the block ends first."""
+    has_left = Event()
+
+    def stop_if_left(_: str) -> None:
+        if has_left.is_set():
+            raise CancelledError
+
+    with ThreadPoolExecutor(1) as pool:
+        try:
+            yield pool.submit(run_engine, engine, count, directory, seed, stop_if_left)
+        finally:
+            has_left.set()
+
+
 def _lock(output: BinaryIO, name: str) -> None:
     """Lock the log for as long as any process of the engine has it open, even if its parent was killed."""
     try:
@@ -111,7 +130,33 @@ def write_proof(directory: Path, proof: Proof) -> None:
     write_json(directory / "results.json", proof)
 
 
+def _run_all(counts: dict[Engine, int], directory: Path, proof: Proof) -> None:
+    """Run these engines, and save and print the result of each."""
+    with ExitStack() as stack:
+        started = {
+            engine: stack.enter_context(in_background(engine, count, directory, proof.seed))
+            for engine, count in counts.items()
+            if engine.name in IN_BACKGROUND
+        }
+        for engine in sorted(counts, key=lambda engine: engine in started):
+            count = counts[engine]
+            if engine in started:
+                click.echo(f"{engine.name}: {count:,} {engine.unit}, in the background since the start …")
+                ended = started[engine].result()
+            else:
+                click.echo(f"{engine.name}: {count:,} {engine.unit} …")
+                with shown() as show_progress:
+                    ended = run_engine(engine, count, directory, proof.seed, show_progress)
+            proof.results[engine.name] = ended
+            write_proof(directory, proof)
+            verdict = "passed" if ended.code == 0 else f"FAILED with exit code {ended.code}"
+            click.echo(f"  {verdict}, {ended.seconds:.0f} s: {ended.last_line}")
+            for command in ended.repeat:
+                click.echo(f"  {REPEAT}{command}")
+
+
 @click.command(help=__doc__)
+@click.option("--full", is_flag=True, help="Use the full counts.")
 @click.option("--large", is_flag=True, help="Use the large counts.")
 @click.option("--scale", default=1.0, show_default=True, help="The fraction of each engine's count.")
 @click.option("--only", type=click.Choice(_NAMES), multiple=True, help="Only these engines.")
@@ -122,27 +167,20 @@ def write_proof(directory: Path, proof: Proof) -> None:
     show_default=True,
     help="Where to save logs and progress.",
 )
-def main(*, large: bool, scale: float, only: tuple[str, ...], directory: Path) -> None:
+def main(*, full: bool, large: bool, scale: float, only: tuple[str, ...], directory: Path) -> None:
     """Run the engines that have not passed yet."""
     proof = read_proof(directory)
     write_proof(directory, proof)
     results = proof.results
+    whole_counts = (FULL_COUNTS if full or large else {}) | (LARGE_COUNTS if large else {})
+    counts = {}
     for engine in ENGINES:
-        whole_count = LARGE_COUNTS.get(engine.name, engine.count) if large else engine.count
-        count = max(1, round(whole_count * scale))
+        count = max(1, round(whole_counts.get(engine.name, engine.count) * scale))
         known = results.get(engine.name)
         if (only and engine.name not in only) or (known is not None and known.code == 0 and known.count >= count):
             continue
-        click.echo(f"{engine.name}: {count:,} {engine.unit} …")
-        with shown() as show_progress:
-            ended = results[engine.name] = run_engine(engine, count, directory, proof.seed, show_progress)
-        write_proof(directory, proof)
-        click.echo(
-            f"  {'passed' if ended.code == 0 else f'FAILED with exit code {ended.code}'}, "
-            f"{ended.seconds:.0f} s: {ended.last_line}"
-        )
-        for command in ended.repeat:
-            click.echo(f"  {REPEAT}{command}")
+        counts[engine] = count
+    _run_all(counts, directory, proof)
     wrong = [name for name, ended in results.items() if ended.code != 0]
     click.echo(
         f"{len(results)} of {len(ENGINES)} engines have run" + (f"; look at: {', '.join(wrong)}" if wrong else "")

@@ -94,13 +94,13 @@ def _properties(count: int, directory: Path, seed: int) -> Command:
 ENGINES = (
     Engine(
         "long-tests",
-        "tests at most, of those that `make test` leaves out",
-        1_000,
+        "tests marked `prove` at most, besides those of upgrades and Kubernetes",
+        12,
         lambda count, directory, seed: _module(
             "tests.verification.prove.long_tests", count, directory / "long-tests.txt", seed
         ),
     ),
-    Engine("properties", "examples for each test with hypothesis", 500, _properties),
+    Engine("properties", "examples for each test with hypothesis", 60, _properties),
     _in_parts(
         "planted",
         "mutants that the general engines must still catch",
@@ -110,29 +110,30 @@ ENGINES = (
     _in_parts(
         "search",
         "states each of a decree and of a log of two slots, with the real roles",
-        200_000,
+        10_000,
         "tests.verification.prove.search",
     ),
-    _in_parts("graphs", "link graphs of five nodes", 300, "tests.simulation.link_graphs"),
-    Engine("crashes", "per cent of 20,000 crash points of the stores, and of the bytes of small ones", 10, _crashes),
-    _nemesis("each-position", 20),
-    _nemesis("positions", 40),
-    _nemesis("disks", 8),
-    _nemesis("full-disks", 2),
-    _nemesis("volumes", 2),
-    _nemesis("namesakes", 2),
-    _nemesis("redis", 6),
-    _nemesis("network", 6),
-    _nemesis("kills", 200),
+    _in_parts("graphs", "link graphs of five nodes", 80, "tests.simulation.link_graphs"),
+    Engine("crashes", "per cent of 20,000 crash points of the stores, and of the bytes of small ones", 1, _crashes),
+    _nemesis("each-position", 2),
+    _nemesis("positions", 4),
+    _nemesis("disks", 2),
+    _nemesis("full-disks", 1),
+    _nemesis("volumes", 1),
+    _nemesis("namesakes", 1),
+    _nemesis("redis", 1),
+    _nemesis("network", 1),
+    _nemesis("kills", 12),
     _in_parts(
         "published",
         "kills under publishers that repeat ids and use streams",
-        100,
+        10,
         "tests.verification.nemesis.published",
     ),
-    _in_parts("power", "power failures of whole clusters of real processes", 120, "tests.verification.power"),
-    _nemesis("crowd", 120_000),
-    _nemesis("soak", 10),
+    _in_parts("power", "power failures of whole clusters of real processes", 8, "tests.verification.power"),
+    _nemesis("crowd", 10_000),
+    # A shorter run may have too few samples to judge memory growth.
+    _nemesis("soak", 3),
     # A shorter run cannot judge object counts. This one detects a leak of two objects per round, `--large` of one.
     _in_parts(
         "lasting",
@@ -140,42 +141,87 @@ ENGINES = (
         20,
         "tests.verification.prove.lasting",
     ),
-    _in_parts("frames", "corrupted frames", 500_000, "tests.verification.fuzz"),
-    _in_parts("port-streams", "byte streams for the gateway's parser", 500_000, "tests.gateway.searches", "streams"),
+    _in_parts("frames", "corrupted frames", 20_000, "tests.verification.fuzz"),
+    _in_parts("port-streams", "byte streams for the gateway's parser", 40_000, "tests.gateway.searches", "streams"),
     _in_parts(
-        "port-commands", "commands for the gateway and a real server", 60_000, "tests.gateway.searches", "commands"
+        "port-commands", "commands for the gateway and a real server", 10_000, "tests.gateway.searches", "commands"
     ),
-    _in_parts("port-kills", "kills under the clients of two gateways", 100, "tests.gateway.searches", "kills"),
-    _in_parts("members", "seeds of clusters whose members change", 500, "tests.simulation.changing_members"),
-    _in_parts("truncation", "clusters that truncate their logs", 400, "tests.simulation.truncated_logs"),
-    _in_parts("layouts", "clusters with separate roles, whose replicas are replaced", 200, "tests.simulation.layouts"),
-    _in_parts("appends", "clusters with conditional, batched and ordered appends", 400, "tests.simulation.appends"),
-    _in_parts("streams", "clusters with streams and wrong wall clocks", 400, "tests.simulation.streams"),
-    _in_parts("restores", "restores of a backup while clients act", 400, "tests.simulation.restores"),
-    _in_parts("clocks", "clusters whose wall clocks are wrong or corrected", 400, "tests.simulation.wrong_clocks"),
-    _in_parts("damage", "clusters with lost page writes and flipped bits", 400, "tests.simulation.damage"),
-    _in_parts("reduced", "clusters that drop refused appends", 300, "tests.simulation.reduced_slots"),
-    _in_parts("classes", "clusters with versions of a replicated class", 400, "tests.simulation.classes"),
-    _in_parts("library", "clusters with real clients", 400, "tests.simulation.library"),
-    _in_parts("recipes", "clusters in which real clients use a recipe", 400, "tests.recipes.simulation"),
+    _in_parts("port-kills", "kills under the clients of two gateways", 10, "tests.gateway.searches", "kills"),
+    _in_parts("members", "seeds of clusters whose members change", 40, "tests.simulation.changing_members"),
+    _in_parts("truncation", "clusters that truncate their logs", 40, "tests.simulation.truncated_logs"),
+    _in_parts("layouts", "clusters with separate roles, whose replicas are replaced", 24, "tests.simulation.layouts"),
+    _in_parts("appends", "clusters with conditional, batched and ordered appends", 40, "tests.simulation.appends"),
+    _in_parts("streams", "clusters with streams and wrong wall clocks", 40, "tests.simulation.streams"),
+    _in_parts("restores", "restores of a backup while clients act", 40, "tests.simulation.restores"),
+    _in_parts("clocks", "clusters whose wall clocks are wrong or corrected", 40, "tests.simulation.wrong_clocks"),
+    _in_parts("damage", "clusters with lost page writes and flipped bits", 40, "tests.simulation.damage"),
+    _in_parts("reduced", "clusters that drop refused appends", 40, "tests.simulation.reduced_slots"),
+    _in_parts("classes", "clusters with versions of a replicated class", 40, "tests.simulation.classes"),
+    _in_parts("library", "clusters with real clients", 40, "tests.simulation.library"),
+    _in_parts("recipes", "clusters in which real clients use a recipe", 40, "tests.recipes.simulation"),
     _in_parts(
         "late-writes",
         "times each that the holder of every recipe is stopped, killed and cut off",
-        10,
+        1,
         "tests.recipes.processes",
     ),
-    _simulation("rounds", "clusters in lossy rounds", 400),
+    _simulation("rounds", "clusters in lossy rounds", 40),
     Engine(
         "model",
         "cases of the model, checked exhaustively by TLC",
-        ENDING_CASE_COUNT,
+        1,
         lambda count, directory, seed: _module(
             "tests.verification.spec", "--kept", directory / "model.json", *CASES[:count]
         ),
     ),
-    _simulation("walk", "clusters on a random walk", 2_000),
+    _simulation("walk", "clusters on a random walk", 200),
 )
-"""The engines, in the order in which they run."""
+"""The engines, with their default counts, in the order in which they run."""
+
+IN_BACKGROUND = {"lasting"}
+"""These engines run beside the others, because they mostly sleep and tolerate a busy machine."""
+
+FULL_COUNTS = {
+    "long-tests": 1_000,
+    "properties": 500,
+    "search": 200_000,
+    "graphs": 300,
+    "crashes": 10,
+    "each-position": 20,
+    "positions": 40,
+    "disks": 8,
+    "full-disks": 2,
+    "volumes": 2,
+    "namesakes": 2,
+    "redis": 6,
+    "network": 6,
+    "kills": 200,
+    "published": 100,
+    "power": 120,
+    "crowd": 120_000,
+    "soak": 10,
+    "frames": 500_000,
+    "port-streams": 500_000,
+    "port-commands": 60_000,
+    "port-kills": 100,
+    "members": 500,
+    "truncation": 400,
+    "layouts": 200,
+    "appends": 400,
+    "streams": 400,
+    "restores": 400,
+    "clocks": 400,
+    "damage": 400,
+    "reduced": 300,
+    "classes": 400,
+    "library": 400,
+    "recipes": 400,
+    "late-writes": 10,
+    "rounds": 400,
+    "model": ENDING_CASE_COUNT,
+    "walk": 2_000,
+}
+"""The counts for `--full`, which take hours. Other engines keep their default."""
 
 LARGE_COUNTS = {
     "properties": 5_000,
@@ -215,4 +261,4 @@ LARGE_COUNTS = {
     "model": len(CASES),
     "walk": 1_000_000,
 }
-"""The counts for `--large`, which take days. Other engines use the same count in both sizes."""
+"""The counts for `--large`, which take days. Other engines keep their count for `--full`."""

@@ -1,6 +1,7 @@
 """A shortened verification run: engines run, show progress, can be stopped and resumed, and log their output."""
 
 import os
+import shlex
 import sys
 from pathlib import Path
 
@@ -9,12 +10,15 @@ import pytest
 from click.testing import CliRunner
 from msgspec.structs import replace
 
+from tests.helpers.cluster import eventually
+from tests.verification.mutations import ledger
 from tests.verification.mutations.catalogue.all import BY_NAME, EQUIVALENT
 from tests.verification.mutations.mutant import mutated
 from tests.verification.prove import __main__ as prove
-from tests.verification.prove.engines import ENGINES, LARGE_COUNTS, Engine
+from tests.verification.prove import mutations
+from tests.verification.prove.engines import ENGINES, FULL_COUNTS, LARGE_COUNTS, Engine
 from tests.verification.prove.lasting import ALLOWED_GROWTH, judge
-from tests.verification.prove.mutations import find_again
+from tests.verification.prove.long_tests import select
 from tests.verification.prove.search import look
 from tests.verification.prove.standing import share
 
@@ -39,9 +43,42 @@ def test_engines_run_up_to_a_share_of_their_count_and_not_again(tmp_path: Path) 
     assert again.output == f"1 of {len(ENGINES)} engines have run\n"
 
 
-def test_each_large_count_is_that_of_an_engine_and_above_its_default() -> None:
+def test_each_full_or_large_count_is_that_of_an_engine_and_above_the_smaller_size() -> None:
     defaults = {engine.name: engine.count for engine in ENGINES}
-    assert [name for name, count in LARGE_COUNTS.items() if count <= defaults[name]] == []
+    assert [name for name, count in FULL_COUNTS.items() if count <= defaults[name]] == []
+    assert [name for name, count in LARGE_COUNTS.items() if count <= (defaults | FULL_COUNTS)[name]] == []
+
+
+@pytest.mark.parametrize(("options", "count"), [([], 12), (["--full"], 1000), (["--large"], 1000)])
+def test_an_option_selects_the_size(options, count, tmp_path, monkeypatch):
+    monkeypatch.setattr(prove, "ENGINES", [replace(engine_of(""), count=12)])
+    assert CliRunner().invoke(prove.main, [*options, "--directory", str(tmp_path)]).exit_code == 0
+    assert prove.read_proof(tmp_path).results["long-tests"].count == count
+
+
+def test_a_background_engine_runs_beside_the_others_and_no_failure_stops_the_run(tmp_path, monkeypatch):
+    pipe = str(tmp_path / "pipe")
+    os.mkfifo(pipe)
+    programs = {"lasting": f"open({pipe!r}).read(); exit(3)", "kills": "exit(1)", "walk": f"open({pipe!r}, 'w')"}
+    monkeypatch.setattr(prove, "ENGINES", [replace(engine_of(text), name=name) for name, text in programs.items()])
+    assert CliRunner().invoke(prove.main, ["--directory", str(tmp_path)]).exit_code == 1
+    codes = {name: ended.code for name, ended in prove.read_proof(tmp_path).results.items()}
+    assert codes == {"lasting": 3, "kills": 1, "walk": 0}
+
+
+def test_a_background_engine_is_stopped_cleanly_with_the_run(tmp_path):
+    program = "import signal\ntry:\n print('begun')\n signal.pause()\nexcept KeyboardInterrupt:\n print('stopped')"
+    log = tmp_path / f"{ENGINES[0].name}.log"
+    with prove.in_background(engine_of(program), 1, tmp_path, SEED):
+        eventually(lambda: log.exists() and log.read_text() == "begun\n")
+    assert log.read_text() == "begun\nstopped\n"
+
+
+def test_a_sample_of_the_long_tests_has_all_upgrades_and_depends_on_the_seed():
+    upgrade = "tests/compatibility/test_upgrade.py::test"
+    tests = [*map(str, range(100)), upgrade]
+    assert {upgrade} == select(tests, 0, 1) < select(tests, 5, 1) < select(tests, 6, 1) != select(tests, 6, 2)
+    assert select(tests, 1000, 1) == select(tests, None, 1) == set(tests)
 
 
 def test_each_run_has_its_own_seed_and_keeps_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -142,8 +179,28 @@ def test_a_counterexample_is_reported_with_a_readable_sequence_diagram() -> None
 def test_a_mutant_that_no_engine_catches_any_more_is_reported(monkeypatch: pytest.MonkeyPatch) -> None:
     """Uses a harmless change as the mutant."""
     monkeypatch.setitem(BY_NAME, "harmless", EQUIVALENT[0])
-    monkeypatch.setattr("tests.verification.prove.mutations.PATIENT_SHARES", (0.005,))
-    assert find_again("harmless", "simulation").is_wrong
+    monkeypatch.setattr(mutations, "read", lambda: {"harmless": {"simulation": None}})
+    assert mutations.find_again("harmless", 0.005).is_wrong
+
+
+@pytest.mark.slow
+def test_a_new_seed_is_recorded_on_request_by_the_printed_command(tmp_path, monkeypatch, capsys):
+    name = "an acceptor keeps its promise in memory only"
+    monkeypatch.setattr(ledger, "LEDGER", tmp_path / "ledger.json")
+    monkeypatch.setattr("tests.helpers.parts.core_count", lambda: 1)
+    monkeypatch.setattr("multiprocessing.set_start_method", lambda *_, force: None)
+    ledger.write({name: {"search": None}})
+
+    def run(*arguments):
+        monkeypatch.setattr(sys, "argv", ["mutations", *arguments])
+        assert mutations.main() == 0
+        return capsys.readouterr().out
+
+    advice = run("1", str(tmp_path / "first.json"))
+    assert ledger.read() == {name: {"search": None}}
+    run(*shlex.split(advice.partition(mutations.__name__)[2]))
+    assert ledger.read() == {name: {"search": [0, 0]}}
+    assert run("1", str(tmp_path / "second.json")).endswith("0 have a new seed\n")
 
 
 @pytest.mark.parametrize("what", ALLOWED_GROWTH)

@@ -15,9 +15,9 @@ import click
 from tests.helpers.parts import Ended, work_off
 from tests.verification.spec.tlc import LONG, SPEC, check
 
-CASES = ("Newcomers", "SameNameTwice", "Seats", "Rounds", "Pages")
+CASES = ("Seats", "SameNameTwice", "Newcomers", "Rounds", "Pages")
 ENDING_CASE_COUNT = 3
-"""The number of leading cases whose search ends. The first takes about half an hour on two cores."""
+"""The number of leading cases whose search ends. They grow in size, and the third takes half an hour on two cores."""
 _MODULES = dict.fromkeys(CASES[:3], "Members")
 _DAY_SECONDS = 24 * 3600.0
 
