@@ -33,6 +33,14 @@ if sys.platform == "darwin":
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(_soft, 1024), _hard))
 
 _CLOSE_SECONDS = 60.0
+# One worker runs a whole file. In their usual place near the end, these would leave the other workers idle.
+_LONG_FILES = (
+    "tests/verification/mutations/test_killed_by_their_own.py",
+    "tests/verification/mutations/test_engines.py",
+    "tests/verification/power/test_failures.py",
+    "tests/project/manual/test_blocks.py",
+    "tests/transport/test_changing_logins.py",
+)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -48,13 +56,22 @@ def pytest_configure(config: pytest.Config) -> None:
         "markers",
         "needs(*names): is skipped where one of these programs or abilities is missing; see tests/helpers/needs.py",
     )
+    config.addinivalue_line("markers", "equipped: needs more than Linux; derived from `needs`")
     # A shell lets its background jobs ignore Ctrl-C, and so would every process that a test starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    if any(need != "Linux" for marker in item.iter_markers("needs") for need in marker.args):
+        item.add_marker("equipped")
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    """Set a timeout for each test. In pyproject.toml it would break the README's test, which lacks the plugin."""
+    """Start the long files first in a parallel run, and set a timeout for each test."""
+    if hasattr(config, "workerinput"):
+        items.sort(key=lambda item: not item.nodeid.startswith(_LONG_FILES))
+    # In pyproject.toml, the timeout would break the README's test, which lacks the plugin.
     if config.pluginmanager.hasplugin("timeout") and config.getoption("timeout") is None:
         for item in items:
             if item.get_closest_marker("timeout") is None:

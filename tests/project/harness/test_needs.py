@@ -54,6 +54,12 @@ def test_a_missing_program_is_named_before_any_fixture_starts(tmp_path, options,
     assert "this machine lacks no-such-program\n" in run.stdout
 
 
+@pytest.mark.slow
+def test_the_marker_equipped_selects_the_tests_that_need_more_than_linux(tmp_path):
+    sample = SAMPLE.replace('needs("sh")', 'needs("Linux")').replace('"sh"', '"Linux"')
+    assert "1 skipped, 1 deselected" in run_sample(tmp_path, sample, "-m", "equipped").stdout
+
+
 def test_no_test_is_skipped_in_another_way():
     """CI finds the tests that a bare machine has skipped by their marker."""
     skip = re.compile(r"pytest\.(mark\.)?(skip|importorskip)")
