@@ -67,6 +67,8 @@ class NodeContext(Struct, frozen=True):
     cluster_id: ClusterId = field(default_factory=ClusterId)
     # Whether the actor's store is lost when its process ends.
     is_in_memory: bool = False
+    # The state machines that the cluster uses and this node lacks. If there are any, its replica stays without state.
+    missing_machines: tuple[str, ...] = ()
 
     @property
     def first_number(self) -> int:

@@ -10,6 +10,7 @@ PaxosError
  |   +- UnrepairableError         a row is damaged, and no other store has a copy
  |   +- ConflictingStoresError    members remember different stores of the same member
  +- MachineError                  a state machine raised an error that cannot be a result: the node must stop
+ +- MissingMachineError           the cluster uses a state machine that this node lacks: its replica must stop
  +- RestoreFailedError            a state machine differs from the snapshot that it was restored from
  +- ConfigurationError            the user's settings cannot work
  +- MalformedError                bytes that are not a valid message
@@ -126,6 +127,26 @@ class ConflictingStoresError(InvariantViolation):
 
 class MachineError(PaxosError):
     """A state machine failed to produce a result for a command."""
+
+
+class MissingMachineError(PaxosError):
+    """The log or the snapshot uses state machines that this node was not given. `names` lists them."""
+
+    def __init__(self, names: tuple[str, ...]) -> None:
+        super().__init__(names)
+        self.names = names
+
+    def __str__(self) -> str:
+        return f"it {describe_missing(self.names)}"
+
+
+def describe_missing(machines: tuple[str, ...]) -> str:
+    """Name the state machines that a node lacks, and the remedy. The caller supplies the sentence's subject."""
+    noun = "state machine" if len(machines) == 1 else "state machines"
+    return (
+        f"lacks the {noun} {', '.join(map(repr, machines))}, which the cluster uses: "
+        "restart it with all of the cluster's machines (--machines, or machines= in Python)"
+    )
 
 
 class RestoreFailedError(PaxosError):

@@ -1,6 +1,6 @@
 """User-defined state machines in a backup: their images, and the commands that load them into a new cluster."""
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import msgspec
 from msgspec import Struct
@@ -58,8 +58,14 @@ class Loader:
     """
 
     def __init__(
-        self, machines: Mapping[str, Machine], first_digests: Mapping[str, int], store: KeyValue | None
+        self,
+        machines: Mapping[str, Machine],
+        first_digests: Mapping[str, int],
+        store: KeyValue | None,
+        on_missing: Callable[[str], None],
     ) -> None:
+        """`on_missing` gets the name of a machine whose image is complete, but which this replica lacks."""
+        self._on_missing = on_missing
         self._machines = machines
         self._first_digests = first_digests
         self._store = store
@@ -81,6 +87,8 @@ class Loader:
             pieces.append(piece.content)
             self._pieces[piece.machine] = pieces
             return b""
+        if piece.machine not in self._machines:
+            self._on_missing(piece.machine)
         machine = self._machines[piece.machine]
         # A machine can be restored only while it is in its initial state.
         if machine.digest() != self._first_digests[piece.machine]:

@@ -1,7 +1,15 @@
-"""Tracks which user-defined machines the log has called, so that nodes add or remove machines only when it is safe."""
+"""Tracks which user-defined machines the log has called, so that nodes add or remove machines only when it is safe.
+
+A replica that skips a call has the wrong sessions and quota, and so cannot even execute writes to keys. It therefore
+stops before that slot has any effect (replica.py), and never has a digest, snapshot or backup of an incomplete state.
+
+Nodes before release 9 continued instead, so a whole cluster may have abandoned a machine. A replay accepts a skipped
+call if a later digest in the log shows that the majority skipped it too.
+"""
 
 from collections.abc import Iterable
 
+from redpaxos.paxos.errors import MissingMachineError
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 
 # At most this many missing machines are recorded. Beyond that, any machine is assumed to have been missing.
@@ -19,6 +27,8 @@ class MachineUse:
         self.uncalled = names - self.built_in_names
         # The machines that the log has called but this replica lacks, in order.
         self.missing: dict[str, None] = {}
+        # The last slot that each such machine skipped since startup, unless the majority has skipped that slot too.
+        self.skipped: dict[str, int] = {}
         # The last slot with a call, until the log confirms a digest of that slot or a later one.
         self.called_slot: int | None = None
 
@@ -26,8 +36,23 @@ class MachineUse:
         """Record that a slot calls a user-defined machine."""
         self.called_slot = slot
         self.uncalled.discard(machine)
-        if is_missing and len(self.missing) < _MISSING_COUNT:
+        if is_missing:
+            self.record_skipped(machine, slot)
+
+    def record_skipped(self, machine: str, slot: int) -> None:
+        """Record that a slot calls or loads a machine that this replica lacks."""
+        self.skipped[machine] = slot
+        if len(self.missing) < _MISSING_COUNT:
             self.missing[machine] = None
+
+    def accept_skipped(self, slot: int) -> None:
+        """Record that the majority had this replica's state after this slot, and so has skipped the same calls."""
+        self.skipped = {machine: last for machine, last in self.skipped.items() if last > slot}
+
+    def require_complete(self) -> None:
+        """Raise MissingMachineError if this replica has skipped a call that other replicas may have executed."""
+        if self.skipped:
+            raise MissingMachineError(tuple(sorted(self.skipped)))
 
     def record_confirmed(self, slot: int) -> None:
         """Record that the log contains the majority's digest for this slot."""

@@ -23,6 +23,7 @@ from redpaxos.paxos.messages.local import Begin, Executed, Expired, MissingState
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.messages.wire import Heartbeat
+from redpaxos.paxos.replica.executor import skipped_machines
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotPart
@@ -156,6 +157,8 @@ class SnapshotTransfer:
 
     def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica) -> None:
         self._settings = context.settings
+        self._machines = {name for name, _ in context.machines}
+        self._missing_machines = context.missing_machines
         self._store_id = store_reader.identity.store_id
         self._replica = replica
         # The replica can execute every slot from here on, so an older snapshot is of no use.
@@ -184,6 +187,9 @@ class SnapshotTransfer:
     def handle(self, source: str, message: SnapshotTransferMessage) -> Effects:
         """Request the next pages, or store the received ones."""
         match message:
+            case Begin() if self._missing_machines:
+                # This node could not load any snapshot.
+                return NOTHING
             case Begin():
                 return sending_local(MissingState(self._from_slot, self._replica.problem)) + self._ask()
             case Expired():
@@ -251,6 +257,10 @@ class SnapshotTransfer:
     def _is_next(self, page: SnapshotPage, copier: SnapshotCopier) -> bool:
         return (page.slot, page.number, page.begin) == (copier.slot, copier.next_number, len(self._content))
 
+    def _is_incomplete(self, part: SnapshotPart) -> bool:
+        """Return whether this part begins the snapshot of an older node that lacks one of this node's machines."""
+        return part.number == 0 and not self._machines.isdisjoint(skipped_machines(part.content))
+
     def _accept_page(self, source: str, page: SnapshotPage) -> Effects:
         """Append a page to the current part, and store the part once it is complete."""
         if not self._may_accept(source, page):
@@ -279,8 +289,8 @@ class SnapshotTransfer:
             return self._ask_later()
         part = copier.take(SnapshotPart(page.slot, page.number, self._content, page.digest))
         self._content = b""
-        if part is None:
-            # The copier detected corruption in the snapshot.
+        if part is None or self._is_incomplete(part):
+            # The snapshot is corrupt, or this node could not start from it.
             self._bad_sources.add(source)
             self._give_up()
             # No response is in flight, so the next request needs only the short pause.

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer
-from redpaxos.paxos.errors import InvariantViolation, RestoreFailedError
+from redpaxos.paxos.errors import InvariantViolation, MissingMachineError, NoMajorityDigestError, RestoreFailedError
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
@@ -45,16 +45,6 @@ def _called_machines(origin: Origin, restored: Executor) -> set[str]:
     return set(origin.machines).difference(unused)
 
 
-def _check_removed_machines(origin: Origin, executor: Executor) -> None:
-    """Raise RestoreFailedError if a later slot calls a machine that is in the snapshot but not on this node.
-
-    This check covers the machines that had never been called when the snapshot was taken.
-    """
-    for name in origin.machines:
-        if name not in executor.machines and executor.use.has_missed(name):
-            raise RestoreFailedError(f"the log has operations for state machine {name!r}, which this node lacks")
-
-
 class Snapshots:
     """Saves and restores one replica's snapshots, and tracks how much it has executed since the last one."""
 
@@ -88,8 +78,12 @@ class Snapshots:
         return max(self._restored_slot, self._store_reader.snapshot_file.durable_slot)
 
     def is_unconfirmed(self, executor: Executor) -> bool:
-        """Return whether the state was copied from another replica and has not been confirmed by a majority digest."""
-        return self._was_copied and not executor.digests.is_confirmed
+        """Return whether the state is in doubt, and has not been confirmed by a majority digest.
+
+        It is in doubt if it was copied from another replica, or if an earlier release skipped calls to a machine.
+        """
+        is_in_doubt = self._was_copied or bool(executor.use.missing)
+        return is_in_doubt and not executor.digests.is_confirmed
 
     # ---- saving ------------------------------------------------------------------------------------------------------
 
@@ -159,7 +153,8 @@ class Snapshots:
         """Restore a new executor to the state before `end_slot`, from the snapshot and the log after it.
 
         `horizon` shows how far the log's entries are trimmed. If `restore_error` is set by an earlier attempt, the
-        snapshot is ignored. Raise RestoreFailedError if this node's machines cannot load the snapshot.
+        snapshot is ignored. Raise RestoreFailedError if this node's machines cannot load the snapshot, and
+        MissingMachineError if the snapshot or the log needs another machine.
         """
         truncated = self._store_reader.truncated(self._group)
         parts = self._store_reader.snapshot_file.saved()
@@ -173,8 +168,10 @@ class Snapshots:
         # would need to detect duplicate commands in the slots up to that horizon.
         lacks_ids = end_slot < horizon.end_slot
         if has_gap or lacks_ids:
-            if restore_error or verdict.lacks_machines:
-                # Another replica's snapshot would fail in the same way.
+            # In these two cases, another replica's snapshot would fail in the same way.
+            if verdict.lacks_machines:
+                raise MissingMachineError(verdict.missing_machines)
+            if restore_error:
                 raise RestoreFailedError(f"{verdict.problem}, and the log is truncated below slot {truncated}")
             too_old = f"its snapshot is of slot {verdict.slot}" if verdict.slot else "it has no snapshot"
             return Restart(has_state=False, problem=verdict.problem or too_old)
@@ -190,9 +187,13 @@ class Snapshots:
             executor.peak_bytes = verdict.origin.peak_bytes
             # A new executor assumes that no machine has been called, and a node may drop only uncalled machines.
             executor.use.uncalled -= _called_machines(verdict.origin, executor)
-        self._replay(executor, end_slot)
-        if verdict.origin is not None:
-            _check_removed_machines(verdict.origin, executor)
+        try:
+            self._replay(executor, end_slot)
+        except NoMajorityDigestError:
+            # A missing machine explains the difference, and is no reason to distrust the snapshot.
+            executor.use.require_complete()
+            raise
+        executor.use.require_complete()
         return Restart(has_state=True, problem=verdict.problem)
 
     def _replay(self, executor: Executor, end_slot: int) -> None:

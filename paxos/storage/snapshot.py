@@ -143,9 +143,14 @@ class Verdict(Struct, frozen=True, gc=False):
     slot: int = 0
     saved_bytes: int = 0
     problem: str = ""
-    # The snapshot has machines that were called, and that this node does not have.
-    lacks_machines: bool = False
+    # The snapshot's machines that were called, and that this node does not have.
+    missing_machines: tuple[str, ...] = ()
     origin: Origin | None = None
+
+    @property
+    def lacks_machines(self) -> bool:
+        """Whether this node needs further machines to use the snapshot."""
+        return bool(self.missing_machines)
 
 
 def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin) -> Verdict:
@@ -175,11 +180,11 @@ def check_snapshot(parts: Iterable[SnapshotPart], end_slot: int, origin: Origin)
     if saved.store_id != origin.store_id:
         return Verdict(problem=f"the snapshot belongs to store {saved.store_id}, this one is {origin.store_id}")
     # This node must have each of the snapshot's machines, except those that were never called.
-    if set(saved.machines).difference(origin.machines, saved.unused_machines or ()):
+    if missing := set(saved.machines).difference(origin.machines, saved.unused_machines or ()):
         given = ", ".join(origin.machines)
         return Verdict(
             problem=f"the snapshot contains the state machines {', '.join(saved.machines)}, this node has {given}",
-            lacks_machines=True,
+            missing_machines=tuple(sorted(missing)),
         )
     if last.slot > end_slot:
         return Verdict(problem=f"the snapshot is of slot {last.slot}, and the log ends at {end_slot}")

@@ -207,7 +207,7 @@ def _blocking_state(report: Report) -> str:
     if report.awaits_admission:
         return "waiting"
     if report.lacks_state:
-        return "restoring"
+        return "voting" if report.missing_machines else "restoring"
     return ""
 
 

@@ -5,6 +5,7 @@ votes are deleted. paxos/replica/copies.py applies the same rule before any vote
 """
 
 from redpaxos.admin.health import Health, NodeWarning
+from redpaxos.admin.report import Report
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.releases import MEDIUM_RELEASE
 
@@ -57,11 +58,17 @@ def _shortage(health: Health) -> str:
     """Describe the copies that exist, the replicas that do not count, and the remedy."""
     copies = complete_copies(health)
     others = [report for report in health.reports if report.has_state is not None and report.node not in copies]
-    notes = [f"; {report.node} {'runs in memory' if report.runs_in_memory else 'is catching up'}" for report in others]
+    notes = [f"; {report.node} {_why_no_copy(report)}" for report in others]
     return (
         f"only {len(copies)} of the {needed_copies(health)} needed complete copies are running "
         f"({', '.join(copies) or 'none'}){''.join(notes)}; {_ADVICE}"
     )
+
+
+def _why_no_copy(report: Report) -> str:
+    if report.missing_machines:
+        return "lacks a state machine"
+    return "runs in memory" if report.runs_in_memory else "is catching up"
 
 
 def _why_upgrade_is_needed(health: Health, copies: list[str]) -> str:

@@ -5,6 +5,9 @@ own thread then starts the next one.
 
 A failed node releases its directory and port, and drops its in-memory state. If it retries, it starts like a new
 process.
+
+A member that lacks one of the cluster's state machines does not fail, because the other members may need its votes. Its
+next incarnation has a replica without state.
 """
 
 import errno
@@ -34,7 +37,7 @@ from redpaxos.node.monitor import Monitor
 from redpaxos.node.retries import PortTakenError, RetryPauses, Standby, can_pass, is_wrong_option, reason_of
 from redpaxos.node.stores import DiskStores, MakeStorage
 from redpaxos.paxos.context import Machines
-from redpaxos.paxos.errors import ConfigurationError, Diagnosis, Option
+from redpaxos.paxos.errors import ConfigurationError, Diagnosis, MissingMachineError, Option
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.rpc.futures import SLICE_SECONDS, TIMEOUT_SECONDS
@@ -418,7 +421,9 @@ class Node:
                 self._stopping.wait(_POLL_SECONDS)  # An actor that is blocked on its disk must not delay stop().
 
     def _recover(self, error: Exception) -> None:
-        """Prepare to enter standby or to rejoin, or re-raise the error."""
+        """Prepare to enter standby, to rejoin or to vote without state, or re-raise the error."""
+        reason = reason_of(error)
+        is_needed = self._incarnation is not None and self._incarnation.is_one_of_several_voters
         if self._standby.tries_again_after(error):
             self._release_resources()
             self._end_failure("is on standby")
@@ -429,8 +434,17 @@ class Node:
             if self._joiner.is_behind(error):
                 self._set_aside(error)
             self._joiner.note_refusal(error)
+        elif isinstance(reason, MissingMachineError) and is_needed:
+            self._continue_without_state(reason)
         else:
             raise error
+
+    def _continue_without_state(self, reason: MissingMachineError) -> None:
+        """Make all later incarnations vote and store the log without executing it."""
+        self._close_incarnation()
+        self._make_incarnation = partial(self._make_incarnation, missing_machines=reason.names)
+        line = "node %s restarts without state, and votes but cannot lead, because %s"
+        _log.error(line, self.config.name, reason, extra={"event": "machine_missing"})
 
     def _set_aside(self, error: Exception) -> None:
         """Move stale stores aside, so that the node continues as if its disk were lost.

@@ -306,7 +306,13 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
     Redis, store and state errors are filtered out, because the node's last line explains them.
     """
     from redpaxos.actors.storage.base import StorageError
-    from redpaxos.paxos.errors import ConflictingStoresError, LogDiffersError, StaleStoreError, StateDiffersError
+    from redpaxos.paxos.errors import (
+        ConflictingStoresError,
+        LogDiffersError,
+        MissingMachineError,
+        StaleStoreError,
+        StateDiffersError,
+    )
     from redpaxos.paxos.membership.peers import PeerStoreMismatchError
     from redpaxos.transport.base import TransportError
 
@@ -318,6 +324,7 @@ def _is_unexplained(record: logging.LogRecord) -> bool:
         | ConflictingStoresError
         | StateDiffersError
         | LogDiffersError
+        | MissingMachineError
     )
     return not (record.exc_info and isinstance(record.exc_info[1], explained))
 

@@ -30,6 +30,7 @@ _COLOURS = {
     "starting": "yellow",
     "waiting": "yellow",
     "restoring": "yellow",
+    "voting": "yellow",
     "stalled": "red",
     "no answer": "red",
 }

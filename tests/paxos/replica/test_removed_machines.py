@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.paxos.batch import encode_batch
-from redpaxos.paxos.errors import RestoreFailedError
+from redpaxos.paxos.errors import MissingMachineError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
@@ -92,9 +92,7 @@ def test_a_machine_that_was_called_stays_needed_through_restarts_even_in_its_fir
     stage.restart("switch")
     stage.call(KEY_VALUE)
     stage.save_and_truncate()
-    with pytest.raises(
-        RestoreFailedError, match="the snapshot contains the state machines kv, switch, this node has kv"
-    ):
+    with pytest.raises(MissingMachineError, match="lacks the state machine 'switch'"):
         stage.restart()
 
 
@@ -102,7 +100,7 @@ def test_a_machine_whose_first_call_follows_the_snapshot_cannot_be_removed():
     stage = Stage()
     stage.save_and_truncate()
     stage.call("switch")
-    with pytest.raises(RestoreFailedError, match="operations for state machine 'switch', which this node lacks"):
+    with pytest.raises(MissingMachineError, match="lacks the state machine 'switch'"):
         stage.restart()
 
 
@@ -110,7 +108,7 @@ def test_a_machine_that_got_its_state_without_a_call_cannot_be_removed():
     stage = Stage()
     stage.replica.executor.machines["switch"].restore([b"\x01"])
     stage.save_and_truncate()
-    with pytest.raises(RestoreFailedError, match="this node has kv"):
+    with pytest.raises(MissingMachineError, match="lacks the state machine 'switch'"):
         stage.restart()
 
 
@@ -120,7 +118,7 @@ def test_after_a_release_4_snapshot_the_state_shows_whether_a_machine_was_called
     for _ in range(call_count):
         stage.call("switch")
     stage.save_and_truncate(is_release_4=True)
-    with pytest.raises(RestoreFailedError, match="this node has kv"):
+    with pytest.raises(MissingMachineError, match="lacks the state machine 'switch'"):
         stage.restart()
     stage.restart("switch")
     assert stage.replica.executor.unused_machines() == unused

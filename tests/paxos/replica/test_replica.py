@@ -10,7 +10,7 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
-from redpaxos.paxos.errors import InvariantViolation, RestoreFailedError
+from redpaxos.paxos.errors import InvariantViolation, MissingMachineError, RestoreFailedError
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import (
@@ -324,15 +324,15 @@ def test_an_added_machine_starts_empty_beside_those_of_the_snapshot() -> None:
     operation = Operations(1, 3, 0, "added", (b"",))
     end_cycle(node.store_reader, replica, replica.handle("n", Chosen(3, FIRST, encode_batch(FIRST, (operation,)))))
     assert added.count == 1
-    assert not Replica(LOG, node.store_reader, {"added": Count()}, SAVES).snapshots.saved_slot, (
-        "without one of its machines the snapshot is not used"
-    )
+    with pytest.raises(MissingMachineError, match="'count'"):
+        Replica(LOG, node.store_reader, {"added": Count()}, SAVES)
 
 
 def test_a_machine_with_operations_from_before_it_was_added_needs_the_whole_log() -> None:
     node = Node(empty_store())
     operation = Operations(1, 1, 0, "late", (b"",))
     node.execute(0)
+    node.replica._needs_every_machine = False  # noqa: SLF001 - Nodes before release 9 skipped the call.
     node.end_cycle(node.replica.handle("n", Chosen(1, FIRST, encode_batch(FIRST, (operation,)))))
     node.execute(2)
     node.finish_saving()
@@ -352,7 +352,7 @@ def test_a_machine_with_results_in_the_log_cannot_be_removed() -> None:
     node.end_cycle(node.replica.handle("n", Chosen(2, FIRST, encode_batch(FIRST, (DigestRequest(),)))))
     majority = MajorityDigest(2, node.replica.executor.digests.after(2))
     node.end_cycle(node.replica.handle("n", Chosen(3, FIRST, encode_batch(FIRST, (majority,)))))
-    with pytest.raises(InvariantViolation, match="give this node the state machines that the other nodes have"):
+    with pytest.raises(MissingMachineError, match="lacks the state machine 'count'"):
         Replica(LOG, node.store_reader, {"another": Count()})
 
 

@@ -12,7 +12,7 @@ from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import EVERYONE, LEARNERS, NOTHING, Effects, Send, StartTimer, sending
-from redpaxos.paxos.errors import RestoreFailedError
+from redpaxos.paxos.errors import MissingMachineError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
@@ -298,12 +298,19 @@ def test_a_node_without_the_machines_of_a_needed_snapshot_does_not_start(store_r
     other.save()
     other.store_reader.write([Truncated(LOG, 4)], sync=True)
     gone = replace(context("a2", settings=SETTINGS), machines=(("locks", KeyValue),))
-    with pytest.raises(
-        RestoreFailedError,
-        match="the snapshot contains the state machines kv, this node has locks, and the log is truncated",
-    ):
+    with pytest.raises(MissingMachineError, match="lacks the state machine 'kv'"):
         assemble_learner(gone, LOG, other.store_reader)
     assert EVERYONE not in {send.target for send in other.role_group.handle("n", Chosen(6, FIRST, value_of(6))).send}
+
+
+@pytest.mark.parametrize(("skipped", "source"), [(KEY_VALUE, "a3"), ("abandoned", "a2")])
+def test_a_snapshot_that_skipped_one_of_this_nodes_machines_is_not_copied(store_reader, role_group, skipped, source):
+    older, complete = Other("a2"), Other("a3")
+    replica_of(older.role_group).executor.use.missing[skipped] = None
+    older.save()
+    complete.save()
+    *_, last = copy_snapshot(store_reader, role_group, older, complete)
+    assert Restored(SLOT_COUNT, source) in last.send_local
 
 
 def test_truncated_slots_take_no_revisions(role_group: RoleGroup) -> None:

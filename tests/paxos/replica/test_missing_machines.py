@@ -1,0 +1,129 @@
+"""A replica that lacks a state machine stops executing, and its incomplete state goes nowhere."""
+
+import pytest
+from msgspec.msgpack import encode
+from msgspec.structs import replace
+
+from redpaxos.paxos.assembly import assemble_proposer
+from redpaxos.paxos.batch import decode_batch, encode_batch
+from redpaxos.paxos.errors import MissingMachineError, NoMajorityDigestError, StateDiffersError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Restore
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.machines.loading import LOADER, Image, LoadPiece
+from redpaxos.paxos.messages.local import Begin, Chosen, Following, Stopping
+from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotSaved, StateDigest
+from redpaxos.paxos.messages.wire import ChosenPage
+from redpaxos.paxos.replica.executor import Executor, skipped_machines
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.storage.records import Learned
+from redpaxos.paxos.values import ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
+from tests.helpers.machines import Sum
+from tests.helpers.node_context import FIRST, context, empty_store
+
+START = (Upgrade(6), OpenSession("c", 1, 60_000))
+CALL = Operations(1, 2, 0, "sum", (b"5",))
+BEGIN_RESTORE = Operations(1, 1, 0, KEY_VALUE, (encode(Restore("backup", 0)),))
+LOAD = Operations(1, 2, 0, LOADER, (encode(LoadPiece("sum", 0, encode(Image(5, [b"5"], [], True)), True)),))
+USES = {
+    "call": (CALL,),
+    "change": (ClassChange(CALL, b"", 0),),
+    "conversion": (ClassChange(Operations(0, 0, 0, "sum", ()), b"", 0),),
+    "restore": (BEGIN_RESTORE, LOAD),
+}
+CHECKED_CALL = (*START, CALL, DigestRequest())
+
+
+class Silent(Sum):
+    """Its results equal those of a skipped call."""
+
+    def execute(self, command):
+        super().execute(command)
+        return b""
+
+
+def replayed(*slots, **machines):
+    store = empty_store()
+    for slot, actions in enumerate(slots):
+        store.write((Learned(LOG, slot, FIRST, encode_batch(FIRST, actions), 1, 0, ()),), sync=True)
+    return Replica(LOG, store, {KEY_VALUE: KeyValue(), **machines})
+
+
+def execute(replica, *actions):
+    return replica.handle("n", Chosen(replica.next_slot, FIRST, encode_batch(FIRST, actions)))
+
+
+def majority_with(**machines):
+    """Return the digest that replicas with these machines have after CHECKED_CALL."""
+    executor = Executor({KEY_VALUE: KeyValue(), **machines})
+    executor.execute(0, decode_batch(encode_batch(FIRST, CHECKED_CALL)))
+    return MajorityDigest(0, executor.digests.after(0))
+
+
+@pytest.mark.parametrize("use", USES)
+def test_a_slot_that_needs_a_missing_machine_has_no_effect(use):
+    replica = replayed(START)
+    with pytest.raises(MissingMachineError, match="lacks the state machine 'sum'"):
+        execute(replica, *USES[use])
+    with pytest.raises(MissingMachineError, match="lacks the state machine 'sum'"):
+        replayed(START, USES[use])
+
+
+def test_all_missing_machines_are_named():
+    with pytest.raises(MissingMachineError, match="lacks the state machines 'other', 'sum'"):
+        replayed(START, (CALL,), (replace(CALL, number=3, machine="other"),))
+
+
+@pytest.mark.parametrize("action", [LOAD, replace(CALL, session=7), replace(CALL, machine="")])
+def test_an_operation_that_reaches_no_machine_on_any_replica_needs_none(action):
+    assert execute(replayed(START), action).persist
+
+
+@pytest.mark.parametrize("kind", [Sum, Silent])
+def test_a_replay_names_the_machine_that_the_majority_has(kind):
+    with pytest.raises(MissingMachineError, match="'sum'"):
+        replayed(CHECKED_CALL, (majority_with(sum=kind()),))
+
+
+def test_a_replay_that_differs_with_all_machines_is_still_a_divergence():
+    with pytest.raises(NoMajorityDigestError):
+        replayed(CHECKED_CALL, (majority_with(sum=Sum()),), sum=Silent())
+
+
+def test_a_machine_that_the_majority_abandoned_is_not_needed():
+    replica = replayed(CHECKED_CALL, (majority_with(),))
+    assert replica.is_unconfirmed
+    execute(replica, DigestRequest())
+    digest = replica.executor.digests.after(2)
+    execute(replica, MajorityDigest(2, digest))
+    assert not replica.is_unconfirmed
+    with pytest.raises(StateDiffersError):
+        execute(replica, MajorityDigest(2, digest + 1))
+
+
+def test_a_digest_does_not_excuse_a_later_call():
+    with pytest.raises(MissingMachineError, match="'sum'"):
+        replayed(CHECKED_CALL, (replace(CALL, number=3),), (majority_with(),))
+
+
+def test_a_member_without_a_machine_stores_the_log_but_has_no_digest_or_snapshot():
+    roles = assemble_proposer(replace(context("a1"), missing_machines=("sum",)), LOG, empty_store("a1"))
+    page = ChosenPage(0, ((FIRST, encode_batch(FIRST, CHECKED_CALL)),), 1)
+    effects = roles.handle("a1", Begin())
+    for message in (Following(FIRST.node), page, AskSnapshot(1), Stopping()):
+        effects += roles.handle("a2", message)
+    assert [record.slot for record in effects.persist if isinstance(record, Learned)] == [0]
+    assert not effects.save
+    assert not {type(send.message) for send in effects.send} & {StateDigest, SnapshotSaved, AskSnapshot}
+
+
+def test_a_damaged_first_part_names_no_machine():
+    assert skipped_machines(b"damaged") == ()
+
+
+def test_a_snapshot_lists_a_bounded_number_of_skipped_machines():
+    executor = Executor({})
+    for number in range(1001):
+        executor.use.record_skipped(str(number), slot=0)
+    assert len(skipped_machines(next(executor.snapshot(0)))) == 1000
+    assert executor.use.has_missed("1000")
