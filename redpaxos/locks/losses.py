@@ -45,9 +45,8 @@ class Losses:
                 holding.is_awaited_by_holder = True
             # The flag is read again, because a concurrent release may have missed the line above.
             if holding.is_released_by_other and not holding.is_in_statement:
-                # A holder that uses only early events has been notified, and now asks for its next acquisition's.
-                asks_for_next = holding.has_own_early_event and not holding.is_awaited_by_holder
-                was_released = asks_for_next or not is_holder
+                # A holder that has an early event was notified by it, and now asks for its next acquisition's.
+                was_released = holding.has_own_early_event or not is_holder
                 if not was_released:
                     holding.future.finish()
             else:

@@ -101,6 +101,16 @@ def test_a_handoff_sets_the_event_of_the_holder_and_calls_no_callback(client, ma
     assert (callbacks, lock.claims()) == ([], [])
 
 
+def test_a_loop_of_handoffs_gets_a_new_event_before_each_acquisition(client, make):
+    lock = make(client)
+    for _ in range(2):
+        lost = lock.lost
+        lock.acquire()
+        assert (lost.is_set(), lock.lost.is_set()) == (False, False)
+        elsewhere(lock.release)
+        assert lost.is_set()
+
+
 @pytest.mark.parametrize("is_entered", [False, True])
 def test_a_program_that_acquires_and_releases_on_pool_threads_sees_no_loss(client, make, callbacks, is_entered):
     lock = make(client, on_lost=print)
