@@ -32,7 +32,8 @@ class NodeClock:
         self._rate = rate
 
     def jump(self, seconds: float) -> None:
-        """Move the clock forward by this much, or back if it is negative."""
+        """Move the clock forward by this much, or back if it is negative. Like a real one, it never reads below 0."""
+        seconds = max(seconds, -self._seconds())
         self._base_seconds += seconds
         self._jumped_back_seconds += max(0.0, -seconds)
 
