@@ -16,7 +16,6 @@
 import json
 import logging
 import math
-from decimal import Decimal, InvalidOperation
 from functools import partial
 from typing import Any, NamedTuple
 from zlib import crc32
@@ -41,6 +40,7 @@ from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
 from redpaxos.paxos.values import Append, Command, Entry, LogCommand
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.json_values import from_json
 from redpaxos.rpc.leaders import LeaderFinder, ProposerId, answers, leads
 from redpaxos.rpc.reads import Reads
 from redpaxos.rpc.window import Reservation, SizeEstimate, Window
@@ -62,8 +62,6 @@ _OWNER_SEARCH_SECONDS = 10.0
 _EXACT_COUNT = 10_000
 """The client stores the ids of this many calls with an unknown outcome. Older calls are hashed into a bitmap."""
 _BIT_COUNT = 2**23
-_INTEGER_DIGITS = 4000
-"""By default, Python does not convert a string of more than 4300 digits to an int."""
 
 _Key = tuple[str, str]
 """The group and the id of a call."""
@@ -458,12 +456,13 @@ def _entries_in(outcome: Outcome, command: LogCommand | None) -> tuple[Entry, ..
 
 def to_decision(entry: Entry, *, mine: bool, is_repeat: bool = False) -> Decision:
     """Convert an entry to the Decision that callers receive."""
-    value = _DECODER.decode(entry.value.decode(errors="surrogatepass"))
+    value = from_json(entry.value)
     ballot = entry.ballot.round, entry.ballot.node
     decision = Decision(value, ballot, entry.slot, entry.revision, entry.id, mine, entry.value, entry.count)
     extras: dict[str, Any] = {"time_milliseconds": entry.time} if entry.time else {}
     if entry.stream:
-        extras.update(stream=entry.stream, version=entry.version)
+        extras["stream"] = entry.stream
+        extras["version"] = entry.version
     if is_repeat:
         extras["is_repeat"] = True
     return with_extras(decision, extras)
@@ -484,31 +483,6 @@ def own_decisions(append: Append, committed: Committed) -> list[Decision]:
 def id_used(decision: Decision, what: str = "value") -> IdUsedError:
     """Return the error for a request whose id belongs to this other entry. `what` is the part that differs."""
     return IdUsedError(f"id {decision.id!r} was already used for a different {what}: nothing was appended", decision)
-
-
-def _to_integer(digits: str) -> int | Decimal:
-    """Parse an integer, as a Decimal if it is very long.
-
-    Python refuses to convert very long integers, and such a value must not make the log unreadable.
-    """
-    return int(digits) if len(digits) <= _INTEGER_DIGITS else Decimal(digits)
-
-
-def _to_float(digits: str) -> float | Decimal:
-    """Parse a float.
-
-    If the number overflows a float, return a Decimal. If it overflows a Decimal too, return infinity.
-    """
-    number = float(digits)
-    if math.isfinite(number):
-        return number
-    try:
-        return Decimal(digits)
-    except InvalidOperation:
-        return number
-
-
-_DECODER = json.JSONDecoder(parse_int=_to_integer, parse_float=_to_float)
 
 
 def is_proposed(command: Command | None, entry: Entry) -> bool:

@@ -50,9 +50,11 @@ else:
         """A property for an extra. A subclass with a `__dict__` may already use its name for an attribute."""
 
         def __get__(self, struct: object, owner: type | None = None) -> Any:
-            if struct is not None and self.fget.__name__ in getattr(struct, "__dict__", ()):
+            if struct is None:
+                return self
+            if hasattr(struct, "__dict__") and self.fget.__name__ in struct.__dict__:
                 return struct.__dict__[self.fget.__name__]
-            return super().__get__(struct, owner)
+            return self.fget(struct)
 
         def __set__(self, struct: object, value: Any) -> None:
             struct.__dict__[self.fget.__name__] = value
