@@ -134,6 +134,32 @@ class _Worker(greenlet):
         return True
 
 
+class _Stepper(_Worker):
+    """The greenlet that runs each `next()` of an iteration, because starting a greenlet costs more than most items."""
+
+    def __init__(self) -> None:
+        super().__init__(_take_steps)
+        # The iterator, only during a step. The garbage collector cannot free what a suspended greenlet refers to.
+        self.items: Iterator[object] | None = None
+        self.is_waiting = False  # Whether a step has begun, and has not found its item yet.
+        del self.context  # Each step has its own.
+
+
+def _take_steps() -> object:
+    """Switch back to the task with one item after another, and return _END after the last."""
+    # As in _yield_to_loop(), no local variable may refer to the worker.
+    current: Callable[[], Any] = getcurrent
+    while True:
+        YIELD_TO_LOOP.set(_yield_to_loop)
+        current().is_waiting = True
+        item = next(current().items, _END)
+        current().is_waiting = False
+        current().items = None
+        if item is _END:
+            return item
+        current().parent.switch(item)
+
+
 def _yield_to_loop(future: Reply[Any], timeout: float | None) -> None:
     """Switch back to the task. wait_for() calls this instead of blocking."""
     # No local variable may refer to the worker or the loop, or an abandoned call would never be garbage collected.
@@ -194,9 +220,9 @@ class AsyncItems(AsyncGenerator[T, None]):
 
     def __init__(self, begin: Callable[[], Iterator[T]]) -> None:
         self._items = _lazily(begin)
-        # The step in progress. If this object is dropped, greenlet raises GreenletExit in the step.
-        self._step: _Worker | None = None
-        self._found: Any = None  # What the last switch to the step has returned.
+        # If this object is dropped, greenlet raises GreenletExit in the stepper.
+        self._stepper: _Stepper | None = None
+        self._found: Any = None  # What the last switch to the stepper has returned.
         self._is_running = False
 
     @property  # type: ignore[misc]
@@ -208,16 +234,21 @@ class AsyncItems(AsyncGenerator[T, None]):
         self._check_idle()
         try:
             self._is_running = True
-            if self._step is None or self._step.dead:
-                self._step = _Worker(partial(next, self._items, _END))
-                self._found = self._step.switch()
-            while not self._step.dead:
+            # The last step may have run on another thread.
+            if self._stepper is None or self._stepper.dead or not (self._stepper.is_waiting or self._stepper.adopt()):
+                self._stepper = _Stepper()
+            if not self._stepper.is_waiting:
+                self._stepper.gr_context = copy_context()
+                self._stepper.items = self._items
+                self._found = self._stepper.switch()
+            while self._stepper.is_waiting:
                 await _settled(*self._found)
-                self._step.parent = getcurrent()
-                self._found = self._step.switch()
+                self._stepper.parent = getcurrent()
+                self._found = self._stepper.switch()
+            self._stepper.gr_context = None  # A context variable may refer to this iteration.
             if self._found is _END:
                 raise StopAsyncIteration
-            return cast(T, self._found)
+            return self._found  # type: ignore[no-any-return]
         finally:
             self._is_running = False
             del self  # A cancelled task keeps this frame in its traceback, which must not keep the step waiting.
@@ -239,7 +270,7 @@ class AsyncItems(AsyncGenerator[T, None]):
     async def athrow(self, kind: Any, error: Any = None, traceback: object = None) -> NoReturn:
         """End the iteration, and raise the exception. aclose() calls this."""
         self._check_idle()
-        self._step = None
+        self._stepper = None
         self._items = _lazily(lambda: iter(()))
         raise kind if error is None else error
 
