@@ -243,7 +243,9 @@ class Since(click.types.StringParamType):
             if "-" in value[1:]:
                 return datetime.fromisoformat(value).astimezone(UTC)
             if value[-1:].isalpha() and parse_duration(value) >= 0:
-                return datetime.now(UTC) - timedelta(seconds=parse_duration(value))
+                start = datetime.now(UTC) - timedelta(seconds=parse_duration(value))
+                # One microsecond after a whole millisecond would skip the entries of that millisecond.
+                return start - timedelta(microseconds=start.microsecond % 1000)
         expected = "a duration with a unit, such as 1h, or a time such as 2030-01-31T09:00:00Z"
         raise click.BadParameter(f"{value!r} is not {expected}", ctx, param)
 
