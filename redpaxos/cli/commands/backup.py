@@ -30,6 +30,8 @@ if TYPE_CHECKING:
 
 _STOP_SIGNALS = available_signals("SIGTERM", "SIGHUP", "SIGQUIT")
 _REDRAW_SECONDS = 0.2
+# After a longer restore, the original cluster may have been started in the meantime.
+_RECHECK_SECONDS = 10.0
 
 
 def _offline_machines(context: click.Context, parameter: click.Parameter, texts: tuple[str, ...]) -> "Machines":
@@ -205,16 +207,22 @@ def restore(*, file: BinaryIO, ids_above: int | None, cluster: Cluster, timeout:
     Exits with 3, without writing anything, if FILE is corrupt or the cluster has other data. After an interruption or
     exit code 5, run the command again to resume. Warns if the original cluster is still running.
     """
+    from concurrent.futures import ThreadPoolExecutor
+
     from redpaxos.admin.backup.restore import restore_backup, restore_warnings
 
     saved = _read_backup(file)
-    with cluster.connect() as client, _progress_line() as progress:
+    with ThreadPoolExecutor(1, "redpaxos-restore") as pool, cluster.connect() as client, _progress_line() as progress:
+        # It takes a second to find that the original cluster is silent, so that check runs during the restore.
+        began = time.monotonic()
+        has_warning = pool.submit(any, _of_former_cluster(cluster, saved.header))
         is_new = restore_backup(client, saved, ids_above=ids_above, timeout=timeout, progress=progress)
         warnings = list(restore_warnings(client, saved.header)) if is_new else []
     if not is_new:
         say("this backup was restored into this cluster before; nothing was changed now, and later writes stay")
     outcome = "restored and verified" if is_new else "already restored"
-    warnings += _of_former_cluster(cluster, saved.header)
+    if has_warning.result() or time.monotonic() - began > _RECHECK_SECONDS:
+        warnings += _of_former_cluster(cluster, saved.header)
     _report(outcome, saved.header, saved.summary, *warnings, as_json=as_json)
 
 
