@@ -251,6 +251,36 @@ def connections(*, rounds: int, seconds: float, json_path: Path | None, data_dir
 
 
 @main.command()
+@click.option("--rounds", default=10, show_default=True, type=click.IntRange(2), help="For each comparison.")
+@click.option("--commands", default=100, show_default=True, type=click.IntRange(1), help="For each system and round.")
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/events.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where both systems' disks are.  [default: a temporary directory]",
+)
+def events(*, rounds: int, commands: int, json_path: Path | None, data_dir: Path | None) -> None:
+    """Compare an event store's commands and its read of the whole log with PostgreSQL."""
+    from benchmarks.events.comparison import events_table, run_events
+    from tests.helpers.needs import find_postgresql
+
+    programs = find_postgresql()
+    if programs is None:
+        raise click.ClickException("PostgreSQL is not installed: see benchmarks/peers/install.sh")
+    console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
+    with console.status("starting") as status:
+        outcome = run_events(rounds, commands, programs, status.update, data_dir)
+    console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
+    click.echo(f"\n{events_table(outcome)}")
+    write_json(outcome, json_path or _RESULTS / "events.json")
+
+
+@main.command()
 @click.argument("rows", metavar="[ROW]...", type=click.Choice(ROW_NAMES), nargs=-1)
 @click.option(
     "--before",

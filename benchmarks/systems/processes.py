@@ -27,7 +27,13 @@ class Child:
     """A child process whose stderr goes to a log file. With `talks`, its stdin and stdout are pipes."""
 
     def __init__(
-        self, command: Sequence[str], log: Path, *, talks: bool = False, environment: Mapping[str, str] | None = None
+        self,
+        command: Sequence[str],
+        log: Path,
+        *,
+        talks: bool = False,
+        environment: Mapping[str, str] | None = None,
+        user: str | None = None,
     ) -> None:
         self._command = command
         self._log = log
@@ -38,6 +44,7 @@ class Child:
                 stdout=subprocess.PIPE if talks else errors,
                 stderr=errors,
                 env=dict(environment) if environment is not None else None,
+                user=user,
                 start_new_session=True,
                 preexec_fn=die_with(os.getpid()),  # noqa: PLW1509 - two system calls, which take no lock.
             )
