@@ -22,8 +22,10 @@ from redpaxos.paxos.messages.log import (
     LogStart,
     LookUpId,
     Numbering,
+    PollsRenewed,
     ReadSelection,
     ReadSlots,
+    RenewPolls,
     SelectedPage,
     SlotsPage,
     TrimLog,
@@ -425,10 +427,11 @@ _Election = Heartbeat | Echo | Probe | ProbeReply
 _CatchUp = AskChosen | ChosenPage | AskVotes | VotesPage
 _Proposals = FindLeader | LeaderInfo | Submit | SubmitAppend | Query | Outcome
 _Log = ReadLog | LogPage | ReadSlots | SlotsPage | ReadSelection | SelectedPage | TrimLog | LogStart
+_Polls = RenewPolls | PollsRenewed
 _Lookups = LookUpId | IdPosition
 _Sessions = Call | Results | CallDeclined
 _Reads = Read | Answer | ConfirmLeader | LeaderConfirmed | ReadIndex | ReadIndexReply
-_Requests = _Proposals | _Log | _Lookups | DecreesMessage | BackupMessage | _Sessions | _Reads
+_Requests = _Proposals | _Log | _Polls | _Lookups | DecreesMessage | BackupMessage | _Sessions | _Reads
 _Transfers = TransferLeadership | LeadershipTransferred | LeadershipMessage
 _Stores = StoreMessage | RollbackMessage | RepairMessage
 
@@ -454,6 +457,7 @@ CLIENT_MESSAGES = frozenset(
         ReadLog,
         ReadSlots,
         ReadSelection,
+        RenewPolls,
         Call,
         Read,
         TransferLeadership,

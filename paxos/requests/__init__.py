@@ -22,6 +22,7 @@ watches            reads the state machines when they change
 answers            builds the responses to queries and watches, and limits their size per event loop iteration
 log_pages          reads the log
 selections         reads a page of one stream, or of the log with a prefix or a start time
+held_selections    keeps the long polls for such a page
 id_lookups         finds the revision of an id
 json_reads         reads the log over the JSON channels
 """

@@ -17,7 +17,7 @@ from redpaxos.paxos.effects import NOTHING, Announcement, Effects, Send, merge_e
 from redpaxos.paxos.groups import LOG, decides_members
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Restore, decode_command
 from redpaxos.paxos.messages.local import Following, JsonCommands, JsonRead, JsonRequest, Message, RestoreBegan
-from redpaxos.paxos.messages.log import LookUpId, ReadSelection, ReadSlots, TrimLog
+from redpaxos.paxos.messages.log import LookUpId, ReadSelection, ReadSlots, RenewPolls, TrimLog
 from redpaxos.paxos.messages.reads import RESTORE_NOTICE, RESTORING
 from redpaxos.paxos.messages.wire import (
     Call,
@@ -75,7 +75,7 @@ class RestoreGate:
         is_log_read = group == LOG and _reads_entries(message)
         if self._replica.is_without_state:
             # Only the state shows whether a restore has finished, so the client has to ask another node.
-            return NOTHING if is_log_read and self._ends_with_restored_entry() else None
+            return NOTHING if is_log_read and self._may_show_restored(message) else None
         # The log is read from the store, which gets a slot only after the cycle that has executed it.
         self._end_slot = min(self._end_slot, self._replica.next_slot)
         self.is_active = self._store_reader.learned_end(LOG)[0] < self._end_slot
@@ -116,19 +116,24 @@ class RestoreGate:
             case _:
                 return _with_notice(source) if _reads_entries(message) else None
 
-    def _ends_with_restored_entry(self) -> bool:
-        """Return whether the last stored entry comes from a backup. The background check reports a damaged row."""
+    def _may_show_restored(self, read: Message) -> bool:
+        """Return whether the last stored entry comes from a backup, or the read waits for a first entry, which might.
+
+        The background check reports a damaged row.
+        """
         last = None
         with suppress(DamagedValueError):
             last = self._store_reader.learned_at_revision(LOG, self._store_reader.learned_end(LOG)[1] - 1)
-        return last is not None and any(map(is_restored, commands_in(decode_batch(last.value))))
+        if last is None:
+            return isinstance(read, ReadLog | ReadSelection) and read.waits
+        return any(map(is_restored, commands_in(decode_batch(last.value))))
 
 
 def _reads_entries(message: Message) -> bool:
     """Return whether a message reads entries. A resumed restore asks where the slots end, which reveals none."""
     if isinstance(message, ReadSlots):
         return message.first_slot < END_SLOT
-    return isinstance(message, ReadLog | ReadSelection | LookUpId)
+    return isinstance(message, ReadLog | ReadSelection | RenewPolls | LookUpId)
 
 
 def _uses_data(call: Call) -> bool:

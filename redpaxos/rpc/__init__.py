@@ -9,6 +9,7 @@ The caller's side
     futures      replies, and how a caller waits for one
     handles      what the parts of a client use to send operations, queries and status requests
     arguments    validates proposed values, ids and names
+    json_values  decodes the values of entries
     invalid      explains why a value has the wrong type
     keywords     suggests a fix for an unknown keyword argument
     reprs        the repr of clients, locks and recipes
@@ -30,4 +31,6 @@ The engine, which has no thread, lock or clock of its own, so that the simulator
     survey       asks the nodes for their settings
     sessions/    executes operations exactly once
     reads        reads state machines and the log
+    read_ahead   requests the next page of the log early
+    polls        lets the followers of the log share their waiting
 """

@@ -9,6 +9,7 @@ from redpaxos.rpc.commands import Commands
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.leaders import LeaderFinder
 from redpaxos.rpc.loop import Loop, Work
+from redpaxos.rpc.polls import Polls
 from redpaxos.rpc.reads import Reads
 from redpaxos.rpc.sessions import ClientSessions
 from redpaxos.rpc.window import Window
@@ -34,6 +35,7 @@ class Engine:
         self.leaders = LeaderFinder(self.connection)
         self.window = Window(self.loop, settings.window_bytes)
         self.reads = Reads(self.connection, self.leaders, self.window, only_node)
+        self.polls = Polls(self.connection, self.reads)
         self.sessions = ClientSessions(self.connection, self.leaders, self.window, settings)
         commands = Commands(self.connection, self.leaders, self.window, self.reads, only_node)
         self.carry_out = commands.execute

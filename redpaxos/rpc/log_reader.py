@@ -41,6 +41,7 @@ from redpaxos.rpc.arguments import check_type
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.outages import read_within
+from redpaxos.rpc.read_ahead import ReadAhead
 from redpaxos.rpc.reads import PAGE_SECONDS, AnyPage, PageRequest
 from redpaxos.rpc.thread import ClientThread
 from redpaxos.support.extras import Extensible, extra_property, extras_of, with_extras
@@ -145,7 +146,7 @@ class _End:
         self.position = 0  # The read is complete when it has everything below this position.
         self._confirm = confirm
         self._due = -math.inf  # When to ask a quorum next.
-        self._has_warned = False
+        self.has_warned = False
 
     def note_progress(self) -> None:
         """Postpone the next quorum read of the log's end, since a node that delivers new entries is not partitioned.
@@ -162,9 +163,9 @@ class _End:
         position = self._confirm()
         if position is not None:
             self.position = position
-        elif not self._has_warned:  # A following reader warns once for each loss of quorum.
+        elif not self.has_warned:  # A following reader warns once for each loss of quorum.
             warn_no_quorum()
-        self._has_warned = position is None
+        self.has_warned = position is None
         self._due = time.monotonic() + QUIET_SECONDS
         return True
 
@@ -234,17 +235,22 @@ class LogReader:
             raise TrimmedError(self.first_revision(node=node, needs_quorum=needs_quorum, timeout=timeout))
         revision = from_revision
         end = self._end(ReadLog(0, END_SLOT), node, timeout, needs_quorum=needs_quorum)
-        # All long polls use the same number, so that a node responds only once to a repeated request.
-        waiting = secrets.randbits(60)
+        # A repeated long poll has the same number, so that a node responds only once. A poll for another revision has a
+        # new number, so that a late response is never taken for its page.
+        request = ReadLog(secrets.randbits(60), revision, waits=True)
+        read_ahead = ReadAhead(self._thread.engine, node)
+        received: tuple[str, LogPage] | None = None
         budget = TimeBudget(timeout)
         seconds = timeout
         has_checked_start = False
         while True:
-            source, page = self._entries(LOG, revision, node, seconds)
+            source, page = received or self._entries(LOG, revision, node, seconds)
+            received = None
             for entry in page.entries:
                 yield entry
                 revision = entry.revision + 1
             if page.entries:
+                request = ReadLog(secrets.randbits(60), revision, waits=True)
                 end.note_progress()
                 budget.renew()
             is_at_end = revision >= page.end_revision  # All of this node's entries have been read.
@@ -260,15 +266,32 @@ class LogReader:
             # The timeout runs only while the nodes lag and deliver nothing.
             if not is_behind:
                 budget.renew()
-            request = ReadLog(waiting, revision, waits=True)
             if is_at_end and not is_behind:
                 if not follow:
                     return
-                self._thread.run(self._reads.await_page, source, LOG, request, PAGE_SECONDS)
+                received = self._await_entries(source, request, end, needs_current=needs_quorum or not node)
+                budget.renew()
             elif is_at_end:
                 self._await_revision(source, request, wanted_end - 1, budget)
             # If the node lags, the next read gets the remaining budget, but at least enough time for one page.
             seconds = max(budget.left, min(timeout, PAGE_SECONDS)) if is_behind else timeout
+            # Only a caller that has used up a page is likely to want further ones.
+            if not is_at_end:
+                received = read_within(self._thread, seconds, partial(self._thread.run, read_ahead.read, revision))
+
+    def _await_entries(
+        self, source: str, request: ReadLog, end: _End, *, needs_current: bool
+    ) -> tuple[str, LogPage] | None:
+        """Wait at the end of a node's log. Return that node and its new entries, or None if they have to be read."""
+        polls = self._thread.engine.polls
+        # A reader that has warned must itself notice that the quorum is back.
+        if end.has_warned or not polls.are_supported:
+            # The response is not used, because an older node that catches up may send the remains of trimmed entries.
+            self._thread.run(self._reads.await_page, source, LOG, request, PAGE_SECONDS)
+            return None
+        wait = partial(polls.wait, needs_current=needs_current, quiet_seconds=QUIET_SECONDS)
+        page, _ = self._thread.run(wait, source, request, math.inf)
+        return (source, page) if isinstance(page, LogPage) and page.entries else None
 
     def _await_revision(self, source: str, request: ReadLog, wanted: int, budget: TimeBudget) -> None:
         """Wait briefly for a lagging node to get more entries. If the node gets none, switch to the leader.

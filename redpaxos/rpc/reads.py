@@ -8,8 +8,9 @@ A read keeps one reservation in the client's window (window.py) for all its atte
 
 import math
 from collections import defaultdict
-from collections.abc import Hashable, Iterator
+from collections.abc import Callable, Hashable, Iterator
 from contextlib import contextmanager
+from functools import partial
 from typing import Literal, TypeVar
 
 from msgspec.structs import replace
@@ -29,7 +30,7 @@ from redpaxos.paxos.messages.log import (
 )
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
-from redpaxos.paxos.releases import LOOKUP_RELEASE, ROOM_RELEASE
+from redpaxos.paxos.releases import LOOKUP_RELEASE, READER_RELEASE, ROOM_RELEASE
 from redpaxos.rpc.connection import Connection, Response
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, answers, leads
@@ -39,6 +40,8 @@ from redpaxos.rpc.window import Reservation, SizeEstimate, Window
 Page = TypeVar("Page", LogPage, SlotsPage, SelectedPage)
 PageRequest = ReadLog | ReadSlots | ReadSelection
 AnyPage = LogPage | SlotsPage | SelectedPage | LogStart
+_Attempt = Callable[[str, float, float], Work[WireMessage | None]]
+"""Asks a node once, given the seconds to wait for each response, and the deadline."""
 
 Consistency = Literal["linearizable", "session", "stale"]
 """What the result of a query reflects.
@@ -291,10 +294,14 @@ class Reads:
 
         The page comes from `node` if given, or else from the leader. Returns None if no quorum confirms it in time.
         """
-        page = await self._confirmed(question, (LogPage, SlotsPage, SelectedPage, LogStart), node, timeout)
+        if isinstance(question, ReadSelection) and self._connection.release >= READER_RELEASE:
+            page = await self._confirmed_selection(question, node, timeout)
+        else:
+            attempt = partial(self._page_after_read, question)
+            page = await self._confirmed(attempt, (LogPage, SlotsPage, SelectedPage, LogStart), node, timeout)
         if not isinstance(page, AnyPage):
             return None
-        self._note_entries(page)
+        self.note_entries(page)
         return page
 
     async def look_up(self, command_id: str, timeout: float) -> IdPosition:
@@ -304,16 +311,34 @@ class Reads:
         """
         deadline = self._loop.now + timeout
         await self._leaders.require_release(LOOKUP_RELEASE, "looking up an id", timeout)
-        position = await self._confirmed(LookUpId(0, command_id), (IdPosition,), "", deadline - self._loop.now)
+        attempt = partial(self._page_after_read, LookUpId(0, command_id))
+        position = await self._confirmed(attempt, (IdPosition,), "", deadline - self._loop.now)
         if not isinstance(position, IdPosition):
             raise self._silence("a quorum", timeout)
         self.seen_revision = max(self.seen_revision, position.revision)  # Later reads have to include the entry.
         return position
 
+    async def _confirmed_selection(self, question: ReadSelection, node: str, timeout: float) -> WireMessage | None:
+        """Return a linearizable page, or None. Each attempt is a single request."""
+        connection = self._connection
+
+        async def attempt(target: str, seconds: float, deadline: float) -> SelectedPage | None:
+            request = ReadSelection(next(connection.numbers), question.selection, is_linearizable=True)
+            seconds += (self._window.used_bytes - _UNLIMITED_ANSWER_BYTES) / _SLOW_BYTES_PER_SECOND
+            response = await connection.ask(target, request, min(deadline, self._loop.now + seconds))
+            page = response[1] if response is not None else None
+            return page if isinstance(page, SelectedPage) and page.is_linearizable else None
+
+        until = self._loop.now + timeout
+        # These reads may wait for a quorum, so they must not share a flow with the reads that need none.
+        with self._reserve((node, "confirmed pages"), _UNLIMITED_ANSWER_BYTES) as reservation:
+            await self._window.wait(reservation, until)  # At the deadline nothing is sent.
+            return await self._confirmed(attempt, (SelectedPage,), node, until - self._loop.now)
+
     async def _confirmed(
-        self, question: PageRequest | LookUpId, kinds: tuple[type, ...], node: str, timeout: float
+        self, attempt: _Attempt, kinds: tuple[type, ...], node: str, timeout: float
     ) -> WireMessage | None:
-        """Return a response of one of these kinds from a node that has just served a linearizable read, or None."""
+        """Repeat an attempt at `node` or the leader until it gives one of these kinds. Return None on timeout."""
         loop = self._loop
         deadline = loop.now + timeout
         node = node or self._only_node
@@ -324,18 +349,18 @@ class Reads:
                 leader = self._leaders.leader or await self._leaders.find(leads, deadline)
             # A search that finds no leader has used up the time, so nothing is sent in that case.
             target = leader.node if leader is not None else node
-            page = await self._page_after_read(target, question, attempt_seconds, deadline)
+            page = await attempt(target, attempt_seconds, deadline)
             if isinstance(page, kinds):
                 return page
             self._leaders.suspect(leader)
             await loop.sleep(min(deadline, loop.now + _FIRST_PAUSE_SECONDS))
             attempt_seconds = min(2 * attempt_seconds, _MAX_ATTEMPT_SECONDS)
         if self._connection.other_cluster is not None:
-            raise self._silence("a quorum", timeout)
+            raise self._silence("a quorum", round(timeout, 3))
         return None
 
     async def _page_after_read(
-        self, node: str, question: PageRequest | LookUpId, attempt_seconds: float, deadline: float
+        self, question: PageRequest | LookUpId, node: str, attempt_seconds: float, deadline: float
     ) -> WireMessage | None:
         """Send one node a linearizable read, and then request the page, without retries.
 
@@ -380,10 +405,10 @@ class Reads:
                 raise TrimmedError(first) if group == LOG else ForgottenError(FORGOTTEN_REASON)
             case _, page:
                 if group == LOG:
-                    self._note_entries(page)
+                    self.note_entries(page)
                 return page
 
-    def _note_entries(self, page: WireMessage) -> None:
+    def note_entries(self, page: WireMessage) -> None:
         """Make later reads include the entries of this page of the log, which may be in either order."""
         if isinstance(page, LogPage | SelectedPage) and page.entries:
             self.seen_revision = max(self.seen_revision, page.entries[0].revision, page.entries[-1].revision)

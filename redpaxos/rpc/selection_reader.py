@@ -1,8 +1,8 @@
 """Read a selection of the log, page by page: one stream, or the entries with a prefix or since a time.
 
-The first page comes from a node that has just served a linearizable read, so a short stream costs two round trips. Any
-node may serve the later pages once its log is as long as that node's. Without a quorum the reader warns and continues,
-as in log_reader.py.
+The first page is a linearizable read, so a short stream costs one request, or two before release 9. Any node may serve
+the later pages once its log is as long as the first page reports. Without a quorum the reader warns and continues, as
+in log_reader.py.
 """
 
 import math
@@ -24,6 +24,7 @@ from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import FOREVER_SECONDS, TimeBudget
 from redpaxos.rpc.log_reader import QUIET_SECONDS, LogReader, warn_beyond_end, warn_no_quorum
 from redpaxos.rpc.outages import read_within
+from redpaxos.rpc.polls import Polled
 from redpaxos.rpc.reads import PAGE_SECONDS
 from redpaxos.rpc.thread import ClientThread
 
@@ -54,6 +55,16 @@ class SelectionReader:
 
     def log(self, revision: int, *, prefix: str, since: int, limit: int | None, follow: bool) -> Iterator[Entry]:
         """Yield the entries from this revision and time on whose stream begins with `prefix`."""
+        for page in self.log_pages(revision, prefix=prefix, since=since, limit=limit, follow=follow):
+            yield from page.entries
+
+    def log_pages(
+        self, revision: int, *, prefix: str, since: int, limit: int | None, follow: bool, idle_seconds: float = math.inf
+    ) -> Iterator[SelectedPage]:
+        """Yield the entries of log() in pages. A page's `next_position` also passes the entries that are not selected.
+
+        A follower gets a page, which may be empty, after waiting for `idle_seconds`.
+        """
         left = END_SLOT if limit is None else limit
         selection = Selection(revision, min(left, _PAGE_ENTRY_COUNT), prefix=prefix, since=since)
         self._unchecked = selection
@@ -63,7 +74,7 @@ class SelectionReader:
                 selection = replace(selection, position=self._start_after_trim(selection, page))
                 page = self._page(selection)
                 continue
-            yield from page.entries
+            yield page
             left -= len(page.entries)
             is_at_end = page.next_position >= page.end_revision
             if not left or (is_at_end and not follow):
@@ -71,7 +82,7 @@ class SelectionReader:
             if page.entries:
                 since = 0  # Times never decrease, so the node need not search again.
             selection = Selection(page.next_position, min(left, _PAGE_ENTRY_COUNT), prefix=prefix, since=since)
-            page = self._await_page(selection) if is_at_end else self._page(selection)
+            page = self._await_page(selection, idle_seconds) if is_at_end else self._page(selection)
 
     def _start_after_trim(self, selection: Selection, page: SelectedPage) -> int:
         """Return the oldest revision if all trimmed entries are too old for the selection, or raise TrimmedError."""
@@ -163,16 +174,27 @@ class SelectionReader:
         request = ReadSelection(secrets.randbits(60), selection)
         return self._thread.run(lambda: self._reads.read_page(LOG, request, SelectedPage, self._node, seconds))
 
-    def _await_page(self, selection: Selection) -> SelectedPage:
-        """Wait briefly for a new entry of the selection, and return the next page, which may be empty."""
+    def _await_page(self, selection: Selection, idle_seconds: float = math.inf) -> SelectedPage:
+        """Wait for a new entry of the selection, and return the next page, which may be empty."""
         if self._source:
-            if self._poll is None or self._poll.selection != selection:
-                self._poll = ReadSelection(secrets.randbits(60), selection, waits=True)
-            page = self._thread.run(self._reads.await_page, self._source, LOG, self._poll, PAGE_SECONDS)
+            page, passed_revision = self._long_poll(selection, idle_seconds)
             if isinstance(page, SelectedPage):
                 return self._noted(page)
+            if not selection.stream:
+                selection = replace(selection, position=max(selection.position, passed_revision))
         # The node may be down or partitioned.
         return self._confirmed_page(selection) if time.monotonic() >= self._due else self._page(selection)
+
+    def _long_poll(self, selection: Selection, seconds: float) -> Polled:
+        if self._poll is None or self._poll.selection != selection:
+            self._poll = ReadSelection(secrets.randbits(60), selection, waits=True)
+        polls = self._thread.engine.polls
+        # A reader that has warned must itself notice that the quorum is back.
+        if self._has_warned or not polls.are_supported:
+            page = self._thread.run(self._reads.await_page, self._source, LOG, self._poll, min(seconds, PAGE_SECONDS))
+            return Polled(page, passed_revision=0)
+        wait = partial(polls.wait, needs_current=self._needs_quorum or not self._node, quiet_seconds=QUIET_SECONDS)
+        return self._thread.run(wait, self._source, replace(self._poll, is_renewed=True), seconds)
 
     def _noted(self, page: SelectedPage) -> SelectedPage:
         if page.end_revision > self._end_revision:  # A node whose log grows is not partitioned.

@@ -22,8 +22,8 @@ from redpaxos.paxos.messages.local import (
     Propose,
     StartCampaign,
 )
-from redpaxos.paxos.messages.log import LookUpId, ReadSelection, ReadSlots, Selection, TrimLog
-from redpaxos.paxos.messages.reads import RESTORE_NOTICE, RESTORING, Answer, Read
+from redpaxos.paxos.messages.log import LookUpId, ReadSelection, ReadSlots, RenewPolls, Selection, TrimLog
+from redpaxos.paxos.messages.reads import RESTORE_NOTICE, RESTORING, Answer, Read, ReadIndexReply
 from redpaxos.paxos.messages.wire import (
     Accept,
     Accepted,
@@ -230,6 +230,46 @@ def test_a_page_that_two_leaders_have_proposed_is_appended_once(node):
     assert (node.replica.next_slot, node.values()) == (4, [b"1", b"2"])
 
 
+def load(first_revision):
+    return LoadLog(7, first_revision, (Append("", (b"%d" % first_revision, b"%d" % (first_revision + 1)), True),))
+
+
+def test_a_page_follows_those_in_flight_but_never_shares_a_slot(node):
+    node.lead()
+    first = node.receive(load(1))
+    queued = node.roles.handle("c", load(3)) + node.roles.handle("c", load(5))
+    second = end_cycle(node.store, node.roles, queued)
+    answers = sent(first + second + node.receive(load(1)) + node.receive(load(7)), "c")
+    assert [(each.position, each.loading_end) for each in answers] == [(1, 3), *[(1, 5)] * 4]
+    node.choose(first)
+    node.choose(second)
+    assert node.values() == [b"1", b"2", b"3", b"4"]
+
+
+def test_a_page_behind_a_lost_one_is_skipped(node):
+    node.lead()
+    node.receive(load(1))
+    (accept,) = {message for message in sent(node.receive(load(3))) if isinstance(message, Accept)}
+    node.restart()
+    node.receive(Decided(FIRST, 2, accept.value), FIRST.node)
+    assert (node.replica.next_slot, node.values()) == (3, [])
+
+
+def test_a_linearizable_page_waits_for_the_read_index_and_respects_a_restore():
+    node = Node(assemble_learner)
+    node.receive(Following("p1"))
+
+    def read_after(*actions):
+        asked = node.receive(ReadSelection(7, Selection(1, stream="a"), is_linearizable=True))
+        reply = ReadIndexReply(sent(asked, "p1")[-1].number, node.replica.next_slot + 1)
+        assert not sent(asked + node.receive(reply, "p1"), "c")
+        return sent(node.learn(*actions), "c")
+
+    assert [page.is_linearizable for page in read_after()] == [True]
+    assert read_after(FIRST_STEP) == [Answer(7, known=False, body=b"", delay=RESTORING)]
+    assert sent(node.gate.decline(LOG, "c", RenewPolls(7, ()))) == [RESTORE_NOTICE]
+
+
 def test_a_restore_does_not_begin_behind_an_entry():
     node = Node()
     node.learn(PAYMENT)
@@ -267,6 +307,7 @@ def test_a_replica_without_state_skips_the_same_commands_and_hides_restored_entr
     assert behind.replica.is_without_state
     behind.learn(PAYMENT)
     assert behind.values() == []
+    assert [behind.gate.decline(LOG, "c", ReadLog(7, 1, waits)) for waits in (False, True)] == [None, NOTHING]
 
     def catch_up():
         (page,) = sent(node.receive(AskChosen(behind.replica.next_slot, wants_numberings=True)))

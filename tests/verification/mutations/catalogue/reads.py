@@ -220,6 +220,23 @@ MUTANTS = (
         END + "test_a_confirmation_does_not_count_for_a_node_that_has_restarted_since",
     ),
     Mutant(
+        "a linearizable page is read without a quorum",
+        "LogPageHandler.handle",
+        "message.is_linearizable",
+        "False",
+        "a read of the log has all that was chosen before it",
+        "tests/paxos/requests/test_restore_gate.py"
+        "::test_a_linearizable_page_waits_for_the_read_index_and_respects_a_restore",
+    ),
+    Mutant(
+        "a poll is held beyond entries that its node has skipped",
+        "LogPageHandler._skip_to",
+        "self._held.clear()",
+        "pass",
+        "a follower misses nothing, or says so",
+        "tests/paxos/requests/test_long_polls.py::test_a_node_that_skips_entries_holds_no_poll_beyond_them",
+    ),
+    Mutant(
         "a reader stops at the end of a node that is behind",
         "_End.confirm_if_due",
         "self.position = position",

@@ -1,0 +1,144 @@
+"""Readers and followers of the log send few requests, and still notice what concerns them."""
+
+import asyncio
+import contextvars
+import gc
+import weakref
+from concurrent.futures import ThreadPoolExecutor
+from datetime import timedelta
+
+import pytest
+
+import redpaxos.asyncio
+from redpaxos.asyncio.bridge import AsyncItems
+from redpaxos.client import thread_of
+from redpaxos.errors import NotDoneError, TrimmedError
+from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.messages.log import ReadSelection, RenewPolls
+from redpaxos.paxos.messages.wire import ReadLog
+from redpaxos.rpc.log_reader import LogReader
+from redpaxos.rpc.selection_reader import SelectionReader
+from redpaxos.testing import LocalCluster
+from tests.helpers.cluster import eventually
+
+
+@pytest.fixture
+def pool():
+    with ThreadPoolExecutor(10) as threads:
+        yield threads
+
+
+@pytest.fixture
+def nodes(pool):
+    with LocalCluster("memory") as running:
+        yield running
+
+
+@pytest.fixture
+def client(nodes):
+    with nodes.connect(timeout=60) as connected:
+        connected.stream("other").append(0)
+        yield connected
+
+
+@pytest.fixture
+def sent(client, monkeypatch):
+    """Return the list of the client's requests."""
+    requests = []
+    connection = thread_of(client).engine.connection
+    send = connection.send
+    monkeypatch.setattr(connection, "send", lambda *arguments: requests.append(arguments[2]) or send(*arguments))
+    return requests
+
+
+def await_renewals(sent, poll_count, count=1):
+    """Wait for this many renewals in a row, without a request of any single follower."""
+
+    def are_renewed():
+        requests = [each for each in sent if isinstance(each, RenewPolls | ReadSelection | ReadLog)]
+        last = [each for each in requests if getattr(each, "first_revision", 0) != END_SLOT][-count:]
+        return [len(getattr(each, "polls", ())) for each in last] == [poll_count] * count
+
+    eventually(are_renewed)
+
+
+def test_a_short_stream_is_read_with_one_linearizable_request(client, sent):
+    assert [entry.value for entry in client.stream("other").read()] == [0]
+    assert sent[0].is_linearizable
+
+
+def test_a_long_read_requests_one_page_early_and_still_reports_a_trim(client, sent):
+    for _ in range(5):
+        client.propose("x" * 300_000)
+    assert [entry.revision for entry in client.log()] == [1, 2, 3, 4, 5, 6]
+    sent.clear()
+    entries = client.log(2, node="n1")
+    eventually(lambda: client.end_revision(node="n1") == 7)
+    assert [next(entries).revision for _ in range(2)] == [2, 3]
+    eventually(lambda: {each.first_revision for each in sent if isinstance(each, ReadLog)} == {2, 3, 4, END_SLOT})
+    client.trim(6)
+    eventually(lambda: LogReader(thread_of(client)).first_revision(node="n1", needs_quorum=False, timeout=60) == 6)
+    with pytest.raises(TrimmedError):
+        list(entries)
+
+
+def test_idle_followers_send_one_request_together_and_survive_restarts(nodes, client, sent, pool):
+    reads = [client.stream(name).read(follow=True) for name in "ab"]
+    reads += [client.log(2, prefix=prefix, follow=True) for prefix in ("b", "", "")]
+    waiting = [pool.submit(next, read) for read in reads]
+    await_renewals(sent, poll_count=4, count=2)
+    for node in nodes.members:
+        nodes.stop(node)
+        nodes.start(node)
+    client.append_to_streams({"a": [1], "b": [2]})
+    assert [each.result(60).value for each in waiting] == [1, 2, 2, 1, 1]
+
+
+def test_followers_of_a_prefix_pass_trimmed_entries_of_other_streams(client, sent, pool):
+    waiting = [
+        pool.submit(next, client.log(prefix="a", since=timedelta(hours=1), follow=True)),
+        pool.submit(asyncio.run, anext(redpaxos.asyncio.Client(client).log(prefix="a", follow=True))),
+    ]
+    await_renewals(sent, poll_count=2)
+    client.stream("other").append(1)
+    client.trim(client.propose("plain").revision + 1)
+    client.stream("a").append("wanted")
+    assert [each.result(60).value for each in waiting] == ["wanted"] * 2
+
+
+@pytest.mark.slow
+def test_an_idle_follower_that_needs_a_quorum_notices_its_loss(nodes, client, sent, pool, monkeypatch):
+    monkeypatch.setattr("redpaxos.rpc.selection_reader.QUIET_SECONDS", 0.05)
+    waiting = pool.submit(next, client.stream("a").read(follow=True, node="n1", needs_quorum=True, timeout=3))
+    await_renewals(sent, poll_count=1)
+    nodes.stop("n2")
+    nodes.stop("n3")
+    with pytest.raises(NotDoneError, match="no quorum"):
+        waiting.result(60)
+
+
+def test_the_position_of_idle_pages_passes_other_streams(client):
+    thread = thread_of(client)
+    reader = SelectionReader(thread, LogReader(thread), node="", needs_quorum=False, timeout=60)
+    pages = reader.log_pages(1, prefix="a", since=0, limit=None, follow=True, idle_seconds=0.01)
+    for _ in range(3):
+        revision = client.propose("plain").revision
+        page = next(pages)
+        assert (page.entries, page.next_position) == ((), revision + 1)
+
+
+def test_an_async_iteration_moves_between_threads_and_contexts_and_is_collected(pool):
+    variable = contextvars.ContextVar("variable")
+
+    async def step(items, value):
+        variable.set((value, items))
+        return await anext(items)
+
+    items = AsyncItems(lambda: iter(lambda: variable.get()[0], None))
+    assert pool.submit(asyncio.run, step(items, 1)).result(60) == 1
+    assert [asyncio.run(step(items, 2)), asyncio.run(step(items, 3))] == [2, 3]
+    reference = weakref.ref(items)
+    del items
+    pool.shutdown()
+    gc.collect()
+    assert reference() is None
