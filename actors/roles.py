@@ -1,4 +1,4 @@
-"""The three roles of Paxos as Pykka actors."""
+"""The three roles of Paxos as Pykka actors. textbook/__init__.py follows a message through them."""
 
 from datetime import timedelta
 from functools import partial
@@ -6,9 +6,12 @@ from typing import Any
 
 import pykka
 
-from redpaxos.actors.textbook.feed import Feed
+from redpaxos.actors.textbook.feed import OnError
 from redpaxos.actors.textbook.member import Member
 from redpaxos.decisions import Decision
+from redpaxos.errors import AddressError, RejectedError
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.paxos.storage.cluster_id import checked_cluster_id
 
 
 class Acceptor(Member):
@@ -42,12 +45,26 @@ class Proposer(Member):
         """
         return self._call_while_receiving(partial(self._paxos_runtime.decide, value, id, timeout))
 
-    def append(self, value: Any, *, id: str | None = None, timeout: float | timedelta = 10.0) -> Decision:
+    def append(
+        self,
+        value: Any,
+        *,
+        stream: str | None = None,
+        if_version: int | None = None,
+        id: str | None = None,
+        timeout: float | timedelta = 10.0,
+    ) -> Decision:
         """Append a JSON value to the log, and return its entry. `id` and errors are as in propose().
 
         Any proposer can append. It sends the value to the leader, and waits for a new leader if there is none.
+
+        With `stream`, the entry also gets the next version of that stream. With `if_version`, this raises ConflictError
+        unless that is the stream's last version; 0 means that the stream has never had an entry.
         """
-        return self._call_while_receiving(partial(self._paxos_runtime.append, value, id, timeout))
+        if if_version is not None and stream is None:
+            raise RejectedError("if_version is the last version of a stream: also pass stream=")
+        append = partial(self._paxos_runtime.append, value, id, timeout, stream=stream, if_version=if_version)
+        return self._call_while_receiving(append)
 
 
 class Learner(Member):
@@ -76,21 +93,38 @@ class Learner(Member):
         """Return the chosen value with its ballot. Raises UndecidedError as value() does."""
         return self._call_while_receiving(partial(self._paxos_runtime.decision, timeout), may_nest=False)
 
-    def subscribe(self, receiver: pykka.ActorRef[Any], *, from_revision: int | None = None) -> None:
+    def subscribe(
+        self,
+        receiver: pykka.ActorRef[Any],
+        *,
+        from_revision: int | None = None,
+        cluster_id: str | None = None,
+        on_error: OnError | None = None,
+    ) -> None:
         """Send a Decision to an actor for each chosen value, past and future, until either actor stops.
 
         Log entries are delivered once and in order, starting at `from_revision` or else at the oldest entry. The value
         of propose() is not part of the log, and has revision 0. At most about 100 values or 1 MiB are queued in the
-        receiver's inbox. If the log is trimmed past a slow receiver, the learner fails with TrimmedError.
+        receiver's inbox.
+
+        A stored revision means nothing in a cluster that was restored or reset. So store `report()["cluster_id"]` with
+        it, and pass that as `cluster_id`: any other cluster then ends the subscription with OtherClusterError before
+        the first value. A start beyond the end of the log is logged as a warning, once a quorum confirms that end.
+
+        An error ends only this subscription. It is logged, and passed to `on_error` on a background thread;
+        `on_error=receiver.tell` sends it to the receiver. Without `on_error`, the learner fails with TrimmedError if
+        the log is trimmed past a slow receiver, or past the start of its only subscription.
         """
         if not isinstance(receiver, pykka.ActorRef):
             raise TypeError(f"the receiver must be an ActorRef, as start() returns, found {type(receiver).__name__}")
         if from_revision is not None and from_revision < 1:
             raise ValueError(f"from_revision must be 1 or more, found {from_revision!r}")
+        if on_error is not None and not callable(on_error):
+            raise TypeError(f"on_error must be a function, such as receiver.tell, found {type(on_error).__name__}")
+        try:
+            cluster_id = checked_cluster_id("" if cluster_id is None else cluster_id)
+        except ConfigurationError as error:
+            raise AddressError(str(error)) from error
         if self._paxos_closing.is_set():
             raise pykka.ActorDeadError(self._paxos_runtime.explain_failure() or f"learner {self.name} has stopped")
-        decision = self._paxos_runtime.follow_decision(receiver.is_alive)
-        entries = self._paxos_runtime.follow_log(from_revision)
-        # While the log is idle, its feed cannot notice that the receiver has stopped, so the other feed stops it.
-        for decisions, stop_other in ((decision, entries.stop), (entries, None)):
-            self._join_at_close(Feed(decisions, receiver, self._paxos_closing, self._fail_actor, stop_other).thread)
+        self._paxos_feeds.add(receiver, from_revision, cluster_id, on_error)

@@ -35,40 +35,45 @@ import re
 import secrets
 import threading
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, closing, contextmanager, suppress
 from dataclasses import dataclass, field
 from datetime import timedelta
 from functools import partial
-from pathlib import Path
-from typing import Any, Self, cast
+from os import PathLike
+from typing import Any, Self, TypedDict, Unpack, cast
 
 from msgspec.structs import replace
 
 from redpaxos.actors.roles import Acceptor, Learner, Proposer
 from redpaxos.actors.storage.base import StorageError
-from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.actors.textbook.advice import advise, explanation
+from redpaxos.actors.textbook.arguments import name_of
 from redpaxos.actors.textbook.interception import Interceptor
 from redpaxos.actors.textbook.link import Link, LinkedTransport
-from redpaxos.actors.textbook.member import Member, name_of
+from redpaxos.actors.textbook.member import Member
 from redpaxos.actors.textbook.messages import Accept, Accepted, Decided, Message, Nack, Prepare, Promise
-from redpaxos.actors.textbook.runtime import ChangedSettings, Directory
+from redpaxos.actors.textbook.runtime import ActorOptions, ChangedSettings, Directory, Runtime
 from redpaxos.admin.health import Health
 from redpaxos.channels.names import Channels
 from redpaxos.client import Client, thread_of
+from redpaxos.client.environment import Target
+from redpaxos.config.options import given_arguments, read_options, with_arguments
 from redpaxos.config.variables import warn_of_unknown_variables
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, NodeFailedError, NotDoneError, OutcomeUnknownError, UndecidedError
 from redpaxos.iteration import Iteration
-from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.node import Node
 from redpaxos.node.config import changed_settings
-from redpaxos.node.retries import reason_of
+from redpaxos.node.member import MemberNode, make_member_node
+from redpaxos.paxos.aliases import ALIASES
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import decree_group
+from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.futures import TimeBudget
+from redpaxos.rpc.log_reader import warn_beyond_end
 from redpaxos.support.durations import to_seconds
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import EventKind, ProtocolEvent, draw_events
@@ -113,10 +118,17 @@ _POLL_SECONDS = 0.005
 _STATUS_SECONDS = 0.2
 # How often a wait for the decision checks whether it is still wanted.
 _FOLLOW_SECONDS = 10.0
+# How long a subscription waits for a quorum each time, and how long it pauses between attempts.
+_QUORUM_SECONDS = 1.0
+_RETRY_SECONDS = 0.05
 # The prefix of generated cluster names.
 _PRIVATE_PREFIX = "textbook-"
 # The advice in a client's errors, up to the address in parentheses.
 _STATUS_ADVICE = re.compile(r"redpaxos status shows[^(]*[^( ]")
+
+
+def _new_cluster_name() -> str:
+    return f"{_PRIVATE_PREFIX}{secrets.token_hex(6)}"
 
 
 @dataclass(frozen=True)
@@ -127,7 +139,8 @@ class Network:
     `cluster`.
 
     memory_network() and redis_network() return one. For a custom transport, pass a function that opens it as `connect`.
-    `node_settings` apply to every actor of the network, unless its start() overrides them.
+    `node_settings` apply to every actor of the network, unless its start() overrides them. So do `shared_node_options`,
+    a dictionary with `cluster_id` or `machines` as in redpaxos.serve().
 
     >>> network = memory_network()
     >>> acceptor = Acceptor.start(network, 1, [1])
@@ -142,10 +155,11 @@ class Network:
     """
 
     connect: Callable[[], PubSub]
-    cluster: str = field(default_factory=lambda: f"{_PRIVATE_PREFIX}{secrets.token_hex(6)}")
-    secret: bytes = field(default=b"", repr=False)
+    cluster: str = field(default_factory=_new_cluster_name)
+    secret: Secret = field(default=b"", repr=False)
     # Not `settings`, which a subclass for an earlier release may use for its own.
     node_settings: ChangedSettings = field(default=None, kw_only=True, repr=False, compare=False)
+    shared_node_options: Mapping[str, Any] = field(default_factory=dict, kw_only=True, repr=False, compare=False)
     # The names of the members that have ever started, and of those that are cut off.
     _names: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
     _cut_off_names: set[str] = field(default_factory=set, init=False, repr=False, compare=False)
@@ -159,6 +173,8 @@ class Network:
 
     def __post_init__(self) -> None:
         warn_of_unknown_variables()
+        if unknown := sorted(self.shared_node_options.keys() - {"cluster_id", "machines"}):
+            raise TypeError(f"shared_node_options may have cluster_id and machines, found {unknown[0]!r}")
         if not self.cluster.startswith(_PRIVATE_PREFIX):
             self._uses_log.set()
 
@@ -191,7 +207,8 @@ class Network:
         """
         timeout = to_seconds(timeout)
         deadline = time.monotonic() + timeout
-        with Client(self(), self.cluster, secret=self.secret) as client:
+        cluster_id = self.shared_node_options.get("cluster_id", "")
+        with Client(self(), self.cluster, secret=self.secret, cluster_id=cluster_id) as client:
             while True:
                 reports = self._connected_reports()
                 if leader := _common_leader(reports):
@@ -212,22 +229,20 @@ class Network:
         acceptors: Sequence[str],
         data_dir: Directory | None,
         settings: ChangedSettings = None,
+        **options: Unpack[ActorOptions],
     ) -> Node:
         """Create a member's node without starting it. Raises AddressError if an argument is invalid."""
         changed = changed_settings(changed_settings(Settings(), self.node_settings), settings)
+        own = {"name": name, "cluster": self.cluster, "members": tuple(acceptors), "roles": [role], "settings": changed}
         try:
-            config = NodeConfig(name, self.cluster, tuple(acceptors), (role,), self.secret, settings=changed).checked()
-            stores = _MemoryStores(config) if data_dir is None else disk_stores(Path(data_dir), config)
-            node = _MemberNode(config, self(), stores)
+            return make_member_node({**self.shared_node_options, **options, **own}, self.secret, data_dir, self)
         except (ConfigurationError, TransportUrlError) as error:
             advise(error, role)
             raise AddressError(str(error)) from error
-        node.directory = data_dir
-        return node
 
-    def make_runtime(self, node: Node) -> "_Runtime":
+    def make_runtime(self, node: Node) -> Runtime:
         """Return the runtime of a member with this node."""
-        if not isinstance(node, _MemberNode):
+        if not isinstance(node, MemberNode):
             return _Runtime(node, self)
         if node.runtime is None:
             node.runtime = _Runtime(node, self)
@@ -351,57 +366,66 @@ def memory_network(*, cluster: str | None = None) -> Network:
     return Network(connect) if cluster is None else Network(connect, cluster)
 
 
-def redis_network(client: Any, *, cluster: str | None = None, secret: bytes = b"") -> Network:
+class NetworkOptions(TypedDict, total=False):
+    """The options of redpaxos.serve() that redis_network() takes in addition to `cluster` and `secret`."""
+
+    config: str | PathLike[str] | None
+    redis: Any
+    cluster_id: str | None
+    secret_file: str | PathLike[str] | None
+    second_secret: bytes | None
+    second_secret_file: str | PathLike[str] | None
+    credentials_file: str | PathLike[str] | None
+    credentials_command: str | Sequence[str] | None
+    machines: Any
+    settings: ChangedSettings
+    # Aliases of `credentials_file` and `credentials_command`.
+    login_file: str | PathLike[str] | None
+    login_command: str | Sequence[str] | None
+
+
+def redis_network(
+    client: Any = None, *, cluster: str | None = None, secret: bytes = b"", **options: Unpack[NetworkOptions]
+) -> Network:
     """Return a network over the server of a URL, or of a `redis.Redis` or `fakeredis.FakeRedis` client.
 
     With a `cluster` name, it includes the actors and nodes of other processes that use this name and `secret`.
     Its actors then also receive the messages of the log in on_receive().
+
+    The other options are those of redpaxos.serve() that describe the cluster: `config`, `redis`, `cluster_id`,
+    `secret_file`, `second_secret`, `second_secret_file`, `credentials_file`, `credentials_command`, `machines` and
+    `settings`. With `config`, or without a server, omitted ones come from the environment and then from the
+    configuration file. Options of one node, such as `data_dir`, `http` and `waits`, are not read from there, because
+    actors share a network; pass them to start(). Raises AddressError if an option is invalid.
 
     >>> import fakeredis
     >>> network = redis_network(fakeredis.FakeRedis())
     >>> Acceptor.start(network, "a1", acceptors=["a1"]).stop()
     True
     """
-    connect = partial(open_transport, client)
-    return Network(connect, secret=secret) if cluster is None else Network(connect, cluster, secret)
-
-
-class _MemoryStores:
-    """Opens a node's in-memory store, which keeps its contents across a restart after a membership change."""
-
-    def __init__(self, config: NodeConfig) -> None:
-        self._config = config
-        self._store: MemoryStorage | None = None
-
-    def __call__(self, name: str) -> MemoryStorage:
-        former = self._store
-        self._store = MemoryStorage(self._config.cluster, self._config.name) if former is None else former.reopened()
-        return self._store
-
-
-class _MemberNode(Node):
-    """A node that can forward its Paxos messages and its failure to a textbook actor."""
-
-    directory: Directory | None = None
-    runtime: "_Runtime | None" = None
-    _interceptor: Interceptor | None = None
-
-    def intercept(self, interceptor: Interceptor) -> None:
-        """Attach the textbook actor's interceptor. Call this before start()."""
-        self._interceptor = interceptor
-        self._make_incarnation = partial(self._make_incarnation, make_cycle=interceptor.make_cycle)
-
-    def _fail(self, error: BaseException) -> None:
-        if self._interceptor is not None:
-            advise(reason_of(error), self._interceptor.role)
-            self._interceptor.note_failure(reason_of(error))
-        super()._fail(error)
-
-    def _announce(self, failure: BaseException) -> None:
-        super()._announce(failure)
-        interceptor = self._interceptor
-        if interceptor is not None and self.last_failure is not None and not interceptor.node_failure.done():
-            interceptor.node_failure.set_result(self.last_failure)
+    if unknown := sorted(options.keys() - NetworkOptions.__annotations__.keys()):
+        names = ", ".join(key for key in NetworkOptions.__annotations__ if key not in ALIASES)
+        raise TypeError(
+            f"redis_network() has no option {unknown[0]!r}; its options are cluster, secret, {names}. "
+            "Those of one actor belong to start()"
+        )
+    if client is not None and not options:
+        connect = partial(open_transport, client)
+        return Network(connect, _new_cluster_name() if cluster is None else cluster, secret)
+    given = given_arguments({**options, "cluster": cluster, "secret": secret or None})
+    if client is not None and "redis" in given:
+        raise AddressError("pass the server either as the first argument or as redis, not both")
+    reads_config = "config" in given or (client is None and "redis" not in given)
+    found: dict[str, Any] = read_options(given.get("config")) if reads_config else {"cluster": _new_cluster_name()}
+    merged = with_arguments(found, given)
+    target = Target.find(merged, url=client, cluster=None, secret=None, timeout=None)
+    return Network(
+        partial(open_transport, target.servers),
+        target.cluster,
+        target.secret,
+        node_settings=changed_settings(found.get("settings", Settings()), given.get("settings")),
+        shared_node_options={"cluster_id": target.cluster_id, "machines": merged.get("machines", ())},
+    )
 
 
 class _Runtime:
@@ -412,7 +436,7 @@ class _Runtime:
 
     def __init__(self, node: Node, network: Network) -> None:
         self.name = node.config.name
-        self.directory = node.directory if isinstance(node, _MemberNode) else None
+        self.directory = node.directory if isinstance(node, MemberNode) else None
         self._role = node.config.roles[0]
         self._node = node
         self._network = network
@@ -421,7 +445,8 @@ class _Runtime:
         self._decided = network._decided  # noqa: SLF001
         self._uses_log = network._uses_log  # noqa: SLF001
         self._link = Link(self.name, self._cut_off_names)
-        self.interceptor = Interceptor(self.name, self._role, self._link, self._uses_log)
+        may_rejoin = node.config.seeks_seat
+        self.interceptor = Interceptor(self.name, self._role, self._link, self._uses_log, may_rejoin=may_rejoin)
         self._clients: list[Client] = []
         self._has_started = False
         self._held = ExitStack()
@@ -447,7 +472,7 @@ class _Runtime:
         self._register()
         _wait_until(lambda: node.is_ready or node.failure is not None)
         if Acceptor.role in node.config.roles:
-            _wait_until(self._is_admission_over)
+            _wait_until(lambda: not node.is_ready or self._is_admission_over())
             return
         transport = LinkedTransport(completed(self._network()), self._link)
         self._client = self._open_client(transport, self.name)
@@ -457,8 +482,8 @@ class _Runtime:
     def _register(self) -> None:
         """List the node as running, until it is closed. A duplicate does not displace a node that is running."""
         listed = self._nodes.get(self.name)
-        runtime = listed.runtime if isinstance(listed, _MemberNode) else None
-        if runtime is None or runtime._is_closing.is_set() or runtime.explain_failure():  # noqa: SLF001
+        runtime = listed.runtime if isinstance(listed, MemberNode) else None
+        if not isinstance(runtime, _Runtime) or runtime._is_closing.is_set() or runtime.explain_failure():  # noqa: SLF001
             self._nodes[self.name] = self._node
         self._held.callback(self._unregister)
 
@@ -468,7 +493,9 @@ class _Runtime:
 
     def _open_client(self, transport: Transport, only_node: str) -> Client:
         network = self._network
-        client = self._held.enter_context(Client(transport, network.cluster, secret=network.secret, node=only_node))
+        cluster_id = self._node.config.cluster_id
+        client = Client(transport, network.cluster, secret=network.secret, node=only_node, cluster_id=cluster_id)
+        self._held.enter_context(client)
         self._link.own_names.add(client.name)
         self._clients.append(client)
         return client
@@ -512,10 +539,21 @@ class _Runtime:
         self._decided.set()
         return decision
 
-    def append(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
+    def append(
+        self,
+        value: Any,
+        request_id: str | None,
+        timeout: float | timedelta,
+        *,
+        stream: str | None,
+        if_version: int | None,
+    ) -> Decision:
         self._uses_log.set()
         with self._explaining_errors():
-            return self._leader_client.propose(value, id=request_id, timeout=timeout)
+            if stream is None:
+                return self._leader_client.propose(value, id=request_id, timeout=timeout)
+            target = self._leader_client.stream(stream)
+            return target.append(value, if_version=if_version, id=request_id, timeout=timeout)[0]
 
     @contextmanager
     def _explaining_errors(self) -> Iterator[None]:
@@ -552,15 +590,36 @@ class _Runtime:
             "all acceptors are running, so check their on_receive(), and `admitted` in their report()"
         )
 
-    def follow_decision(self, is_wanted: Callable[[], bool]) -> Iterator[Decision]:
-        decision = None
-        while decision is None:
-            try:
-                decision = self.decision(_FOLLOW_SECONDS)
-            except (UndecidedError, NotDoneError):  # The feed outlasts an outage of the network.
-                if self._is_closing.wait(_POLL_SECONDS) or not is_wanted():
-                    return
-        yield replace(decision, revision=0)
+    def await_decision(self, is_wanted: Callable[[], bool]) -> Decision | None:
+        for _ in self._attempts(is_wanted):
+            with suppress(UndecidedError, NotDoneError):
+                return replace(self.decision(_FOLLOW_SECONDS), revision=0)
+        return None
+
+    def require_cluster(self, cluster_id: str, is_wanted: Callable[[], bool]) -> None:
+        if not cluster_id:
+            return
+        for _ in self._attempts(is_wanted):
+            if self._client.cluster_id:
+                list(self._client.log(limit=0, cluster_id=cluster_id))  # Reads nothing, and only compares the ids.
+                return
+            with suppress(NotDoneError):
+                self._client.end_revision(node=self.name)  # The answer has the id, once the node knows it.
+
+    def warn_if_beyond_end(self, revision: int, is_wanted: Callable[[], bool]) -> None:
+        for _ in self._attempts(is_wanted):
+            with suppress(NotDoneError):
+                # This node may lag behind, so only a quorum can show that the revision is too high.
+                if revision > self._client.end_revision(node=self.name):
+                    end = self._client.end_revision(node=self.name, needs_quorum=True, timeout=_QUORUM_SECONDS)
+                    warn_beyond_end(revision, end - 1)
+                return
+
+    def _attempts(self, is_wanted: Callable[[], bool]) -> Iterator[None]:
+        """Yield once for each attempt, with pauses, so that a subscription outlasts an outage of the network."""
+        while is_wanted():
+            yield
+            self._is_closing.wait(_RETRY_SECONDS)
 
     def follow_log(self, from_revision: int | None) -> Iteration[Decision]:
         return self._client.log(from_revision, follow=True, node=self.name, timeout=math.inf)

@@ -148,7 +148,9 @@ class Cycle:
     def start(self) -> None:
         """Subscribe, and start the log's roles. On an error, notify the node, stop the actor and re-raise."""
         try:
-            self._wiring.mailbox.begin(self._timers.run_due, self.entrance.offer)
+            mailbox = self._wiring.mailbox
+            offer = self.entrance.offer if self._wiring.allows_fast_path else mailbox.deliver
+            mailbox.begin(self._timers.run_due, offer)
             self.subscribe()
             self._begin()
             self._end_cycle()

@@ -1,67 +1,71 @@
-"""Decide what start() passes to the constructor of a subclass.
+"""Create a member's node from the arguments of start()."""
 
-A constructor gets the arguments of start(), as in Pykka. One that was written for release 0.6 gets `(node, network)`
-instead. Its signature and the arguments usually show which kind it is. Otherwise, its call of super() does.
-"""
+from collections.abc import Iterable
+from typing import Any, Unpack
 
-from collections.abc import Callable, Iterable
-from typing import Any
+import pykka
 
-from redpaxos.support.signatures import signature_of
-
-NODE_KEYWORDS = frozenset(("network", "name", "acceptors", "data_dir", "settings"))
-"""The parameters of start() that describe the node."""
-
-_POSITIONAL_COUNT = 3  # The network, the name and the acceptors.
-_NETWORK_NAMES = ("network", "net")
+from redpaxos.actors.textbook import directories
+from redpaxos.actors.textbook.reference import MemberRef
+from redpaxos.actors.textbook.runtime import ActorOptions, ChangedSettings, Directory, Network
+from redpaxos.errors import AddressError
 
 
 class NoAcceptorsError(TypeError):
-    """A constructor has passed only two arguments to that of its base class, as one for release 0.6 does."""
+    """The argument `acceptors` is missing."""
 
 
-def takes_node(constructor: Callable[..., None], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-    """Return whether a subclass's constructor takes `(node, network)`, given these arguments of start()."""
-    _, *names = signature_of(constructor).parameters
-    if names[:2] == ["node", "network"]:
-        return True
-    if "name" in names or not _accepts(constructor, None, None):
-        return False
-    if not _accepts(constructor, *args, **kwargs):
-        return True
-    # Both calls fit, because the constructor has optional parameters or takes any number of them.
-    if "acceptors" in names or not _describe_node(args, kwargs):
-        return False
-    if names[0] == "node":
-        return True
-    if names[0] in _NETWORK_NAMES and "node" not in names[1:2]:
-        return False
-    takes_any_count = _accepts(constructor, *[None] * (len(names) + 1))
-    return len(args) == _POSITIONAL_COUNT and not takes_any_count
+def node_for(kind: type, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Network]:
+    """Return a new node for a member of this class, and its network."""
+    network: Any = args[0] if args else kwargs.get("network")
+    if not hasattr(network, "make_node"):
+        # The message names only the type, because a URL may contain a password.
+        raise AddressError(
+            f"the first argument of {kind.__name__}.start() must be a network, found {type(network).__name__}: "
+            "create one with memory_network(), redis_network(url_or_client) or Network(open_transport)"
+        )
+    if not args[2:] and "acceptors" not in kwargs:
+        raise NoAcceptorsError(f"{kind.__name__} needs the argument 'acceptors', a list such as [1, 2, 3]")
+    return make_node(kind, *args, **kwargs), network
 
 
-def can_take_node(constructor: Callable[..., None], args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-    """Return whether start() could pass `(node, network)` instead of these arguments."""
-    return _describe_node(args, kwargs) and _accepts(constructor, None, None)
-
-
-def _describe_node(args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
-    """Return whether the arguments could be a network, a name and the acceptors."""
-    if len(args) < _POSITIONAL_COUNT:
-        return "acceptors" in kwargs
-    return len(args) == _POSITIONAL_COUNT and isinstance(args[-1], Iterable)
-
-
-def _accepts(constructor: Callable[..., None], /, *args: Any, **kwargs: Any) -> bool:
-    return can_call(constructor, None, *args, **kwargs)
-
-
-def can_call(function: Any, /, *args: Any, **kwargs: Any) -> bool:
-    """Return whether `function` can be called with these arguments."""
+def make_node(
+    kind: Any,
+    /,
+    network: Network,
+    name: str | int,
+    acceptors: Iterable[Any],
+    *,
+    data_dir: Directory | None = None,
+    settings: ChangedSettings = None,
+    **options: Unpack[ActorOptions],
+) -> Any:
+    """Return a new node for a member of the class `kind`. The other parameters are those of start()."""
+    if unknown := sorted(options.keys() - ActorOptions.__annotations__.keys()):
+        raise TypeError(
+            f"{kind.__name__}.start() has no option {unknown[0]!r}; its options are data_dir, settings, "
+            f"{', '.join(ActorOptions.__annotations__)}. Those of the whole cluster belong to redis_network()"
+        )
     try:
-        signature_of(function).bind(*args, **kwargs)
+        listed = iter(acceptors)
     except TypeError:
-        return False
-    except ValueError:  # A function in C may have no signature.
-        return True
-    return True
+        raise AddressError(f"acceptors must be a list such as [1, 2, 3], found {type(acceptors).__name__}") from None
+    names = [name_of(each, "acceptor") for each in listed]
+    keywords = {**options, "settings": settings, "replaces": name_of(options.get("replaces"), "acceptor")}
+    # A subclass of Network may take fewer keywords, so it gets only those that the caller has passed.
+    given: dict[str, Any] = {key: value for key, value in keywords.items() if value is not None}
+    if data_dir is not None:
+        directories.take_over(data_dir)
+    return network.make_node(kind.role, name_of(name, kind.role), names, data_dir, **given)
+
+
+def name_of(given: Any, role: str) -> Any:
+    """Return the name of an actor that is given as itself, its reference, its proxy, its name or its number.
+
+    Textbooks number each role from 1, but no two actors may have the same name. So a number gets the role's initial.
+    """
+    if isinstance(given, pykka.ActorProxy):
+        given = given.actor_ref
+    if isinstance(given, MemberRef | pykka.Actor) and hasattr(given, "name"):
+        return given.name
+    return f"{role[0]}{given}" if isinstance(given, int) else given

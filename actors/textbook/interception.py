@@ -31,11 +31,13 @@ _MESSAGE_BYTES = 1024
 class Interceptor:
     """Connects a member to its node, across restarts of that node. The node may start before the member exists."""
 
-    def __init__(self, name: str, role: str, link: Link, diverts_log: threading.Event) -> None:
+    def __init__(self, name: str, role: str, link: Link, diverts_log: threading.Event, *, may_rejoin: bool) -> None:
         """The log's messages are diverted once `diverts_log` is set."""
         self.role = role
         self.link = link
         self.diverts_log = diverts_log
+        # Whether the node may outlive an error of its event loop, and wait to be admitted again.
+        self.may_rejoin = may_rejoin
         self.inbox = Inbox(name)
         # The first error that has failed the member or its node. It is set before any call fails because of it.
         self.cause: BaseException | None = None
@@ -69,10 +71,9 @@ class _DivertingCycle(Cycle):
         wiring.transport = LinkedTransport(wiring.transport, interceptor.link)
         if wiring.subscribe_bulk is not None:
             wiring.subscribe_bulk = partial(interceptor.link.subscribe_bulk, wiring.subscribe_bulk)
+        wiring.allows_fast_path = False  # That path would bypass _dispatch().
         super().__init__(wiring)
         self._interceptor = interceptor
-        # No frame takes the fast path, which would bypass _dispatch().
-        self.entrance.offer = wiring.mailbox.deliver  # type: ignore[method-assign]
         # The messages that the member has passed on: group, sender, message, and the sender's suspicion count.
         self._returned: deque[tuple[str, str, Message, int]] = deque()
         # The returned message that is being dispatched. Opening a decree dispatches it a second time.
@@ -89,10 +90,12 @@ class _DivertingCycle(Cycle):
             super().run()
         except Exception as error:
             advise(error, self._interceptor.role)  # The error is not logged yet.
-            self._interceptor.note_failure(error)
+            if not self._interceptor.may_rejoin:
+                self._interceptor.note_failure(error)
             raise
 
     def _dispatch(self, group: str, source: str, message: Message) -> None:
+        """Put a new Paxos message into the member's inbox, and pass any other message to the roles."""
         if isinstance(message, Suspected):
             self._suspicions[message.member] += 1
         is_diverted_group = self._interceptor.diverts_log.is_set() if group == LOG else bool(decree_name(group))
@@ -109,6 +112,7 @@ class _DivertingCycle(Cycle):
         self._wiring.mailbox.wake()
 
     def _handle(self, items: Iterable[Item]) -> None:
+        """Dispatch the messages that on_receive() has passed on, and then handle the mailbox's items."""
         # These come first, so that a report includes every message that was passed on before it was requested.
         for _ in range(len(self._returned)):
             group, source, message, suspicion_count = self._returned.popleft()

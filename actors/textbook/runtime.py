@@ -3,7 +3,7 @@
 import os
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import timedelta
-from typing import Any, Protocol
+from typing import Any, Protocol, TypedDict, Unpack
 
 from redpaxos.actors.textbook.interception import Interceptor
 from redpaxos.decisions import Decision
@@ -11,6 +11,19 @@ from redpaxos.paxos.settings import Settings
 
 Directory = str | os.PathLike[str]
 ChangedSettings = Settings | Mapping[str, float | timedelta] | None
+
+
+class ActorOptions(TypedDict, total=False):
+    """The options of redpaxos.serve() that start() takes in addition to `data_dir` and `settings`."""
+
+    machines: Any
+    http: str | None
+    priority: int | None
+    storage: str | None
+    waits: bool | None
+    rejoins: bool | None
+    joins: bool | None
+    replaces: str | int | None
 
 
 class Entries(Iterator[Decision], Protocol):
@@ -45,14 +58,28 @@ class Runtime(Protocol):
     def decide(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
         """Propose a value for the network's single decree, and return the chosen value."""
 
-    def append(self, value: Any, request_id: str | None, timeout: float | timedelta) -> Decision:
-        """Append a value to the log."""
+    def append(
+        self,
+        value: Any,
+        request_id: str | None,
+        timeout: float | timedelta,
+        *,
+        stream: str | None,
+        if_version: int | None,
+    ) -> Decision:
+        """Append a value to the log, or to one of its streams."""
 
     def decision(self, timeout: float | timedelta) -> Decision:
         """Return the chosen value of the network's decree. Raises UndecidedError if the node learns none in time."""
 
-    def follow_decision(self, is_wanted: Callable[[], bool]) -> Iterator[Decision]:
-        """Yield the chosen value of the network's decree once the node has learned it. Give up if not wanted."""
+    def await_decision(self, is_wanted: Callable[[], bool]) -> Decision | None:
+        """Wait until the node has learned the value of the network's decree. Return None once it is not wanted."""
+
+    def require_cluster(self, cluster_id: str, is_wanted: Callable[[], bool]) -> None:
+        """Wait until the node knows its cluster's id, and raise OtherClusterError unless `cluster_id` is that or ""."""
+
+    def warn_if_beyond_end(self, revision: int, is_wanted: Callable[[], bool]) -> None:
+        """Wait until a quorum confirms the end of the log, and warn if a read from this revision skips entries."""
 
     def follow_log(self, from_revision: int | None) -> Entries:
         """Yield the entries of the log as the node learns them, reading one page at a time."""
@@ -68,6 +95,7 @@ class Network(Protocol):
         acceptors: Sequence[str],
         data_dir: Directory | None,
         settings: ChangedSettings = None,
+        **options: Unpack[ActorOptions],
     ) -> Any:
         """Return a node that has not started. Raises AddressError if an argument is invalid."""
 

@@ -26,6 +26,7 @@ from redpaxos.node.uwsgi import check_uwsgi
 from redpaxos.paxos.aliases import ALIASES, resolve_aliases
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines
 from redpaxos.paxos.errors import ConfigurationError, MalformedError
+from redpaxos.paxos.messages.codec import Secret
 from redpaxos.paxos.published.parsing import check_machine
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.invalid import why_invalid
@@ -144,25 +145,9 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False, retries: b
     for key in ("name", "members"):
         if key not in options:
             raise ConfigurationError(f"the node has no {key}: set REDPAXOS_{key.upper()}, or pass {key}=")
-    fields = {key: parsed_option(key, options[key]) for key in NodeConfig.__struct_fields__ if key in options}
-    try:
-        config = msgspec.convert(
-            fields | {"cluster": target.cluster, "secret": target.secret}, NodeConfig, strict=False
-        )
-    except msgspec.ValidationError as error:
-        raise ConfigurationError(
-            f"an option of the node is invalid: {why_invalid('', fields, NodeConfig, strict=False)}"
-        ) from error
+    config = parse_config({**options, "cluster": target.cluster}, target.secret)
     directory = _directory(options, config)
-    has_acceptor_store = _may_have(directory, "acceptor.sqlite3") and "acceptor" in config.roles
-    has_log_store = _may_have(directory, "log.sqlite3")
-    # An acceptor that has run before may have joined after the `members` option was written, and its store has the
-    # current members. `is_newcomer` lets it start although that option does not name it.
-    config = msgspec.structs.replace(config, is_newcomer=has_acceptor_store)
-    machines = load_machines(options.get("machines", ()), may_be_missing=True)
-    # Only an existing log can show that a machine is dispensable. The node checks that after opening its stores.
-    if not has_log_store:
-        require_loaded(machines)
+    config, machines = adapt_to_directory(config, options.get("machines", ()), directory)
     return Node(
         config,
         transport,
@@ -172,6 +157,31 @@ def make_node(options: Mapping[str, Any], *, stands_by: bool = False, retries: b
         retries=retries,
         timeout=target.timeout,
     )
+
+
+def parse_config(options: Mapping[str, Any], secret: Secret) -> NodeConfig:
+    """Return the configuration in these options. Raises ConfigurationError if one of them has the wrong type."""
+    fields = {key: parsed_option(key, options[key]) for key in NodeConfig.__struct_fields__ if key in options}
+    try:
+        return msgspec.structs.replace(msgspec.convert(fields, NodeConfig, strict=False), secret=secret)
+    except msgspec.ValidationError as error:
+        raise ConfigurationError(
+            f"an option of the node is invalid: {why_invalid('', fields, NodeConfig, strict=False)}"
+        ) from error
+
+
+def adapt_to_directory(config: NodeConfig, given_machines: Any, directory: Path) -> tuple[NodeConfig, Machines]:
+    """Return the configuration and the loaded machines of a node that may have run in this directory before."""
+    has_acceptor_store = _may_have(directory, "acceptor.sqlite3") and "acceptor" in config.roles
+    has_log_store = _may_have(directory, "log.sqlite3")
+    # An acceptor that has run before may have joined after the `members` option was written, and its store has the
+    # current members. `is_newcomer` lets it start although that option does not name it.
+    config = msgspec.structs.replace(config, is_newcomer=has_acceptor_store)
+    machines = load_machines(given_machines, may_be_missing=True)
+    # Only an existing log can show that a machine is dispensable. The node checks that after opening its stores.
+    if not has_log_store:
+        require_loaded(machines)
+    return config, machines
 
 
 def _directory(options: Mapping[str, Any], config: NodeConfig) -> Path:

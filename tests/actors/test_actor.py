@@ -104,11 +104,21 @@ def private_names(source):
     return {name for name in names if name.startswith("_") and name[1:2].isalpha()}
 
 
-def test_no_private_name_of_pykka_is_used():
+def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
+    listed = {
+        "member.py": {
+            "_start_actor_loop",
+            "_actor_loop",
+            "_actor_loop_running",
+            "_actor_loop_teardown",
+            "_handle_failure",
+        },
+        "compatibility.py": {"_ActorStop", "_handle_receive", "_stop"},
+    }
     private = {name for file in Path(pykka.__file__).parent.glob("*.py") for name in private_names(file.read_text())}
     assert private & private_names("from pykka._envelope import Envelope")
     for file in (ACTOR, *TEXTBOOK.glob("*.py")):
-        assert private & private_names(file.read_text()) == set(), file
+        assert private & private_names(file.read_text()) == listed.get(file.name, set()), file
 
 
 def test_only_the_actors_import_pykka():

@@ -195,3 +195,30 @@ def test_an_unpickled_message_reaches_no_role(network, caplog):
     Proposer.start(network, 1, [1]).propose("blue", timeout=SECONDS)
     acceptor.ask(pickle.loads(pickle.dumps(held.get())))  # noqa: S301
     assert "actor a1 ignores a message" in caplog.text
+
+
+@pytest.mark.parametrize("role", [Acceptor, Proposer, Learner])
+@pytest.mark.parametrize("is_failing", [False, True])
+def test_a_subclass_may_intercept_attribute_access(network, role, is_failing):
+    uses = []
+
+    class Counting(role):
+        def __getattribute__(self, name):
+            uses.append(name)
+            return super().__getattribute__(name)
+
+        def __getattr__(self, name):
+            return None
+
+        def __setattr__(self, name, value):
+            vars(self)[name] = value
+
+        def on_receive(self, message):
+            raise ValueError(message)
+
+    with Counting.start(network, 1, [1]) as actor:
+        if is_failing:
+            actor.tell("fail")
+    hooks = [name for name in uses if name in ("on_start", "on_stop", "on_failure")]
+    assert hooks == ["on_start", "on_failure" if is_failing else "on_stop"]
+    assert network._nodes == {}  # noqa: SLF001

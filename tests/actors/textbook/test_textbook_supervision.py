@@ -134,3 +134,25 @@ def test_an_acceptor_that_has_lost_its_votes_is_told_the_remedy(network):
     with pytest.raises(redpaxos.NotDoneError, match=r"lacks its promises and votes.*data_dir"):
         again.report()
     assert proposer.propose("blue", timeout=SECONDS).mine
+
+
+@pytest.mark.parametrize(
+    ("place", "kind"),
+    [
+        *((place, LookupError) for place in ("on_start", "on_receive", "on_stop", "on_failure")),
+        ("on_start", SystemExit),
+    ],
+)
+def test_an_exception_is_logged_once_by_a_logger_that_prints_by_default(network, caplog, place, kind):
+    error = kind("no audit table")
+
+    def fail(*_):
+        raise error
+
+    actor = type("Broken", (fragile(Acceptor),), {place: fail}).start(network, 1, [1])
+    if place in ("on_receive", "on_failure"):
+        actor.tell("fail")
+    actor.stop()
+    records = [record for record in caplog.records if record.exc_info and record.exc_info[1] is error]
+    assert [(record.name, record.levelname) for record in records] == [("redpaxos", "ERROR")]
+    assert actor not in pykka.ActorRegistry.get_all()
