@@ -5,7 +5,7 @@ pytest loads them when redpaxos is installed. If you have turned off the automat
     pytest_plugins = ["redpaxos.simulation.pytest_plugin"]      # in conftest.py
 
 `redpaxos_cluster` is a client of one node, and `redpaxos_nodes` a whole cluster; docs/testing-your-program.md shows
-both. `redpaxos_network` is for single actors; docs/paxos.md shows it. `simulate` is for custom state machines;
+both. `redpaxos_network` is for single actors; docs/actors.md shows it. `simulate` is for custom state machines;
 docs/state-machines.md shows it.
 """
 
@@ -22,7 +22,7 @@ if TYPE_CHECKING:
     from redpaxos.client import Client
     from redpaxos.simulation.runs.trials import Simulate
     from redpaxos.testing import LocalCluster
-    from redpaxos.textbook import Network
+    from redpaxos.testing.network import LocalNetwork
 
 
 @pytest.fixture
@@ -57,7 +57,7 @@ def redpaxos_nodes(redpaxos_transport: Any, redpaxos_machines: Any) -> Iterator[
 
 
 @pytest.fixture
-def redpaxos_network(redpaxos_transport: Any, redpaxos_settings: Any) -> Iterator[Network]:
+def redpaxos_network(redpaxos_transport: Any, redpaxos_settings: Any) -> Iterator[LocalNetwork]:
     """Yield a network for the actors of redpaxos.textbook, and then stop every Pykka actor that the test has started.
 
     That includes your application's actors, but not those that were already running::
@@ -66,17 +66,13 @@ def redpaxos_network(redpaxos_transport: Any, redpaxos_settings: Any) -> Iterato
             Acceptor.start(redpaxos_network, 1, [1])
             proposer = Proposer.start(redpaxos_network, 1, [1])
             assert proposer.propose("blue").mine
-    """
-    from redpaxos.actors.textbook.cleanup import stopping_new_actors
-    from redpaxos.testing.cluster import new_fakeredis, opener_for
-    from redpaxos.textbook import Network, memory_network
 
-    if redpaxos_transport == "memory":
-        connect = memory_network().connect
-    else:
-        connect = opener_for(new_fakeredis()[1] if redpaxos_transport == "fakeredis" else redpaxos_transport)
-    with stopping_new_actors():
-        yield Network(connect, node_settings=redpaxos_settings)
+    The network also has the `server`, publish(), chosen() and rejected() of a `LocalCluster`.
+    """
+    from redpaxos.testing.network import local_network
+
+    with local_network(redpaxos_transport, redpaxos_settings) as network:
+        yield network
 
 
 @pytest.fixture

@@ -1,8 +1,10 @@
 """Test your program against a cluster, and your transport against the interface; see docs/testing-your-program.md.
 
-cluster   nodes in this process, which a test can stop, start and cut off
-contract  the tests that every transport has to pass
-inbox     keeps what a transport delivers, and waits for it
+cluster        nodes in this process, which a test can stop, start and cut off
+network        a network for a test's textbook actors
+json_channels  publishes proposals for both, and keeps the answers
+contract       the tests that every transport has to pass
+inbox          keeps what a transport delivers, and waits for it
 """
 
 import sys

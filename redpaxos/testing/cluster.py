@@ -1,18 +1,15 @@
 """Run a cluster in a test's own process: real nodes, with stores in memory, and links that the test can cut."""
 
-import json
 import secrets
 import time
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import ExitStack, closing
 from datetime import timedelta
 from functools import partial
-from queue import Empty, SimpleQueue
 from typing import Any, Self, TypeVar
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.health import Health
-from redpaxos.channels.names import Channels
 from redpaxos.client import Client, thread_of
 from redpaxos.client.environment import connect_over
 from redpaxos.errors import AddressError
@@ -23,6 +20,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.futures import TIMEOUT_SECONDS
 from redpaxos.support.durations import to_seconds
+from redpaxos.testing.json_channels import JsonChannels
 from redpaxos.transport.base import Deliver, ServerTransport, Transport, TransportDownError, TransportUrlError
 from redpaxos.transport.custom import open_own
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
@@ -87,8 +85,6 @@ class LocalCluster:
         # Keyed by node and store name. Like disks, they survive a node's stop.
         self._stores: dict[tuple[str, str], MemoryStorage] = {}
         self._links: dict[str | Client, _Link] = {member: _Link(self._open) for member in self.members}
-        # The unread messages of these two JSON channels.
-        self._answers: dict[str, SimpleQueue[bytes]] = {"chosen": SimpleQueue(), "rejected": SimpleQueue()}
         self._held = ExitStack()  # Everything that close() must close or stop.
         # If the start fails, stop what has started. pop_all() cancels that after a success.
         with ExitStack() as undo:
@@ -134,18 +130,18 @@ class LocalCluster:
 
     def publish(self, proposal: Any) -> None:
         """Publish a proposal such as `{"value": 1}` on the JSON channel `propose`, over any transport."""
-        self._transport.publish(Channels(self.name).json_channel("propose"), json.dumps(proposal).encode())
+        self._json_channels.publish(proposal)
 
     def chosen(self, *, timeout: float | timedelta = _DEADLINE_SECONDS) -> Any:
         """Return the next unread message on the JSON channel `chosen`. Messages are kept from the cluster's start.
 
         Raises TimeoutError if none arrives.
         """
-        return self._next("chosen", to_seconds(timeout))
+        return self._json_channels.take("chosen", timeout, self._health)
 
     def rejected(self, *, timeout: float | timedelta = _DEADLINE_SECONDS) -> Any:
         """Return the next message of the JSON channel `rejected`, as chosen() does."""
-        return self._next("rejected", to_seconds(timeout))
+        return self._json_channels.take("rejected", timeout, self._health)
 
     def leader(self, *, timeout: float | timedelta = _DEADLINE_SECONDS) -> str:
         """Wait until all running, connected nodes agree on a leader among them, and return its name.
@@ -184,9 +180,7 @@ class LocalCluster:
         # Validate the name and the members before anything is opened. With no members, "n1" is a placeholder, so that
         # the check rejects that too.
         NodeConfig(next(iter(self.members), "n1"), self.name, self.members).checked()
-        self._transport = self._held.enter_context(closing(self._open()))
-        for kind in self._answers:
-            self._transport.subscribe(Channels(self.name).json_channel(kind), self._keep_answer)
+        self._json_channels = JsonChannels(self._held.enter_context(closing(self._open())), self.name)
         for member in self.members:
             self._held.callback(self.stop, member)
             self._start(member)
@@ -203,18 +197,6 @@ class LocalCluster:
         former = self._stores.get((node, name))
         self._stores[node, name] = MemoryStorage(self.name, node) if former is None else former.reopened()
         return self._stores[node, name]
-
-    def _keep_answer(self, channel: str, payload: bytes) -> None:
-        """Queue a message from a JSON channel for chosen() or rejected()."""
-        _, _, kind = channel.rpartition(":")
-        self._answers[kind].put(payload)
-
-    def _next(self, kind: str, timeout: float) -> Any:
-        """Return the next message of the JSON channel `kind`, decoded. Raises TimeoutError if none comes."""
-        try:
-            return json.loads(self._answers[kind].get(timeout=timeout))
-        except Empty:
-            raise TimeoutError(f"no message arrived on `{kind}` within {timeout:g} s; {self._health().line}") from None
 
     def _member(self, node: object) -> str:
         """Return the node's name. Raises ValueError if the cluster has no such node."""
