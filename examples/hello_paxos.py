@@ -13,6 +13,7 @@ learner = Learner.start(network, 1, acceptors)
 
 proposer.propose("Hello, Paxos!")
 print(learner.value())
+assert proposer.append("a log entry").revision == 1
 
 for actor in (proposer, learner, *acceptors):
     actor.stop()

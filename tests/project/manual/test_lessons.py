@@ -34,8 +34,9 @@ def test_the_ladders_show_what_the_roles_do():
     assert redrawn(read(PAGE)) == read(PAGE), "python -m docs.drawing.ladders draws them again"
 
 
-def test_the_code_and_the_diagrams_fit_80_columns():
-    assert [line for block in blocks(PAGE) for line in block.text.splitlines() if len(line) > 80] == []
+@pytest.mark.parametrize("page", [PAGE, "docs/actors.md"])
+def test_the_code_and_the_diagrams_fit_80_columns(page):
+    assert [line for block in blocks(page) for line in block.text.splitlines() if len(line) > 80] == []
 
 
 def test_every_link_to_the_code_names_a_method_of_its_file():
