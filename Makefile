@@ -73,6 +73,7 @@ equipped: $(VENV)/.ready-dev ## Run the tests that need Redis, Java, strace, oth
 oldest: $(VENV)-oldest/.ready ## Test with the lowest declared version of every dependency
 	@$(VENV)-oldest/bin/python -m tests.compatibility.oldest imports
 	@PYTHONPATH=$(CURDIR)/tests/compatibility/platforms/no_uvloop $(VENV)-oldest/bin/python -m pytest --quiet $(BY_FILE) tests/transport \
+		tests/actors/textbook tests/actors/test_actor.py tests/node/test_node_actors.py \
 		$(addprefix tests/gateway/test_,messages.py protocol.py rights.py running.py)
 
 newest: newest-python ## Run the unit tests and the demo on the newest Python from conda-forge; needs micromamba
