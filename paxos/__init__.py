@@ -29,6 +29,7 @@ Shared definitions
     values         commands and operations, the batch in a slot, the entries of the log
     notes          the versions and times that executing a slot assigns
     batch          encodes many commands as the value of one slot
+    whole_slot     decodes some entries of a slot in memory
     tombstones     the compact form of a trimmed slot
     members        which nodes vote, and how one of them is replaced
     effects        a role's only output: records to write, messages to send, timers to set

@@ -12,6 +12,9 @@ from operator import itemgetter
 import msgspec
 from msgspec import Raw, Struct
 
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.values import Entry
+
 
 class Run(Struct, frozen=True, array_like=True, gc=False):
     """The `count` consecutive entries that one part of an append became, from this version and revision on."""
@@ -30,6 +33,30 @@ class Run(Struct, frozen=True, array_like=True, gc=False):
         """The version of the run's last entry."""
         return self.version + self.count - 1
 
+    def part(self, first: int, end: int) -> "Run":
+        """Return the run of the entries between these offsets. They may lie outside this run, but must overlap it."""
+        if first <= 0 and end >= self.count:
+            return self
+        first = max(first, 0)
+        count = min(end, self.count) - first
+        return Run(
+            self.stream, self.version + first, self.revision + first, count, self.action_index, self.value_index + first
+        )
+
+    def entries(
+        self, slot: int, ballot: Ballot, head: tuple[str, int], values: Sequence[bytes], time: int
+    ) -> list[Entry]:
+        """Return the run's entries, given its append's values. `head` is the append's `id` and `count`."""
+        values = values[self.value_index : self.value_index + self.count]
+        entry_id, count = ("", 0) if self.value_index else head
+        entries = [Entry(self.revision, slot, ballot, entry_id, values[0], count, time, self.stream, self.version)]
+        if self.count > 1:
+            entries += [
+                Entry(self.revision + offset, slot, ballot, "", value, 0, time, self.stream, self.version + offset)
+                for offset, value in enumerate(values[1:], 1)
+            ]
+        return entries
+
 
 class Notes(Struct, frozen=True, array_like=True, gc=False):
     """The notes of one slot. Both sequences are in the order of their revisions."""
@@ -40,7 +67,7 @@ class Notes(Struct, frozen=True, array_like=True, gc=False):
 
     def time_of(self, revision: int, batch_time: int) -> int:
         """Return the time of the slot's entry with this revision."""
-        index = bisect_right(self.times, revision, key=itemgetter(0))
+        index = bisect_right(self.times, revision, key=itemgetter(0)) if self.times else 0
         return self.times[index - 1][1] if index else batch_time
 
 
@@ -89,7 +116,12 @@ def noted_columns(content: bytes, revisions: range, batch_time: int) -> tuple[li
     if notes.times:
         times = [notes.time_of(revision, batch_time) for revision in revisions]
     for run in notes.runs:
-        for revision in range(max(run.revision, revisions.start), run.revision + run.count):
-            streams[revision - revisions.start] = run.stream
-            versions[revision - revisions.start] = run.version + revision - run.revision
+        first = run.revision - revisions.start
+        if run.count == 1 and first >= 0:  # The usual case needs no loop.
+            streams[first] = run.stream
+            versions[first] = run.version
+            continue
+        for index in range(max(first, 0), first + run.count):
+            streams[index] = run.stream
+            versions[index] = run.version + index - first
     return times, streams, versions

@@ -5,7 +5,7 @@ from typing import Any
 
 from redpaxos.paxos.batch import in_pages
 from redpaxos.paxos.messages.codec import GroupMessage
-from redpaxos.paxos.messages.log import SlotsPage
+from redpaxos.paxos.messages.log import SelectedPage, SlotsPage
 from redpaxos.paxos.messages.reads import Answer
 from redpaxos.paxos.messages.replicas import SnapshotPage
 from redpaxos.paxos.messages.wire import (
@@ -72,8 +72,8 @@ def _total(sizes: Iterable[int]) -> int:
     return sum(SMALL_BYTES + size for size in sizes)
 
 
-def _entries(message: LogPage | Outcome) -> int:
-    return _total(len(entry.value) for entry in message.entries)
+def _entries(message: LogPage | SelectedPage | Outcome) -> int:
+    return SMALL_BYTES * len(message.entries) + sum([len(entry.value) for entry in message.entries])
 
 
 def _votes(message: Promise | VotesPage) -> int:
@@ -88,6 +88,7 @@ _LARGE: dict[type, Callable[[Any], int]] = {
     VotesPage: _votes,
     ChosenPage: lambda message: _total(len(value) for _, value in message.values),
     LogPage: _entries,
+    SelectedPage: _entries,
     Outcome: _entries,
     SlotsPage: lambda message: _total(len(slot.value) + SMALL_BYTES * len(slot.revisions) for slot in message.slots),
     Results: lambda message: _total(sum(map(len, result.bodies)) for result in message.results),

@@ -18,8 +18,12 @@ Components
     id_file         one id file, with a checksum in every bucket
     stream_index    maps each stream to its last version, and each version to its revision
     id_loading      fills both indexes when a store is opened
-    slot_cache      caches decoded slots for replies to duplicate proposals
+    pieces          stores a large slot with streams in small rows
+    outline         finds an entry's bytes in such a slot
+    notes_scan      reads the names of streams without their values
+    slot_cache      caches slots for reads of streams, and for replies to duplicate proposals
     journal         a preallocated file that keeps synced writes small
+    log_tail        answers reads from the slots that are only in the journal
     write_behind    moves records from the journal to the database, on its own thread
     worker          a background thread for storage jobs
     guard           locks a store for one process, and detects lost writes

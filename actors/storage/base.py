@@ -14,9 +14,9 @@ from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
-from redpaxos.paxos.batch import in_pages
+from redpaxos.paxos.notes import has_runs
 from redpaxos.paxos.storage.damage import DamagedValueError
-from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.reader import NotesPage, StoreReader
 from redpaxos.paxos.storage.records import Learned, Record, Voted
 from redpaxos.paxos.storage.snapshot import SnapshotPart, SnapshotReader
 
@@ -127,7 +127,33 @@ def first_page(records: Iterable[R], limit_bytes: int) -> list[R]:
 
     At most one record beyond the page is read.
     """
-    return list(next(in_pages(records, _size_in_page, limit_bytes), ()))
+    page: list[R] = []
+    for record in records:
+        limit_bytes -= _size_in_page(record)
+        if limit_bytes >= 0 or not page:
+            page.append(record)
+        if limit_bytes <= 0:
+            break
+    return page
+
+
+def notes_page(slots: Iterable[Learned], end_revision: int, limit_bytes: int) -> NotesPage:
+    """Return the notes of the leading slots of a log that ends at this revision."""
+    notes: list[bytes] = []
+    plain_count = 0
+    size = 0
+    for slot in slots:
+        if not slot.command_count:
+            continue
+        if size >= limit_bytes:
+            return NotesPage(notes, slot.first_revision, plain_count)
+        size += RECORD_BYTES
+        if has_runs(slot.notes):
+            notes.append(slot.notes)
+            size += len(slot.notes)
+        else:
+            plain_count += 1
+    return NotesPage(notes, end_revision, plain_count)
 
 
 def _size_in_page(record: Voted | Learned) -> int:

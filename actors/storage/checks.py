@@ -15,6 +15,7 @@ from pathlib import Path
 from redpaxos.actors.storage import schema
 from redpaxos.actors.storage.base import RECORD_BYTES, StoreDamagedError
 from redpaxos.actors.storage.error_messages import damaged
+from redpaxos.actors.storage.pieces import Pieces
 from redpaxos.actors.storage.schema import KEYS, Row
 from redpaxos.actors.storage.totals import RUN_SLOT_SUM, SLOT_MODULUS, SLOT_SUM, TRUNCATED, Totals, parse, term
 from redpaxos.paxos.ballot import END_SLOT
@@ -41,7 +42,8 @@ def _in_key_order(table: str, columns: str, condition: str = "1") -> str:
 class Checks:
     """Runs the checks on one connection, and tracks the position of the background check."""
 
-    def __init__(self, path: Path, connection: sqlite3.Connection, totals: Totals) -> None:
+    def __init__(self, path: Path, connection: sqlite3.Connection, totals: Totals, pieces: Pieces) -> None:
+        self._pieces = pieces
         self._path = path
         self._connection = connection
         self._totals = totals
@@ -78,7 +80,7 @@ class Checks:
         if self._has_index(table):
             statement = f"SELECT {_IS_OWN_ROW.format(table=table)} FROM {table} WHERE group_name = ? AND slot = ?"
             if self._connection.execute(statement, (group, slot)).fetchone() not in (None, (1,)):
-                raise self._stale(table)
+                raise self.stale(table)
 
     def _has_index(self, table: str) -> bool:
         return self._connection.execute(_HAS_INDEX, (table,)).fetchone() is not None
@@ -123,7 +125,7 @@ class Checks:
         """Raise StoreDamagedError unless the computed sums match those in the owner row."""
         for table, total in found.items():
             if stored.get(table) != total:
-                raise self._stale(table)
+                raise self.stale(table)
 
     def sum_of(self, table: str) -> int:
         """Return a table's sum, without checking its rows."""
@@ -154,14 +156,15 @@ class Checks:
     def require_slot_sum(self, found: int) -> None:
         """Raise StoreDamagedError unless `found` equals SLOT_SUM."""
         if found != parse(self._totals.text())[SLOT_SUM]:
-            raise self._stale("slot_ids")
+            raise self.stale("slot_ids")
 
     def _term_of(self, table: str, row: Row) -> int:
         if type(row[-1]) is not int:
             raise self.wrong_checksum(table)
         return row[-1]
 
-    def _stale(self, table: str) -> StoreDamagedError:
+    def stale(self, table: str) -> StoreDamagedError:
+        """Return the error for a table that has lost a write."""
         return damaged(self._path, f"other rows in {table} than were written", "no lost write")
 
     # ---- the log -----------------------------------------------------------------------------------------------------
@@ -171,7 +174,7 @@ class Checks:
         group, slot, _, _, first_revision, command_count, _, _ = row
         has_place = command_count and slot
         if has_place and not self._connection.execute(_HAS_REVISION, (group, first_revision, slot)).fetchone():
-            raise self._stale("revision")
+            raise self.stale("revision")
 
     def require_last_before(self, slot: int, revision: int) -> None:
         """Raise StoreDamagedError if the table `revision` lacks a later slot that starts at or before this revision.
@@ -180,7 +183,7 @@ class Checks:
         """
         row = self._connection.execute(schema.READ_LEARNED + " LIMIT 1", (LOG, slot + 1)).fetchone()
         if row is not None and schema.is_intact("learned", row) and row[5] and row[4] <= revision:
-            raise self._stale("revision")
+            raise self.stale("revision")
 
     def require_no_entries(self, first_slot: int, end_slot: int = END_SLOT, end_revision: int = _MAX_INTEGER) -> None:
         """Raise StoreDamagedError if the table `revision` refers to any of these slots, which `learned` lacks."""
@@ -196,7 +199,7 @@ class Checks:
         """
         _, slot, _, _, first_revision, _, _, _ = row
         if type(slot) is not int or slot < first_slot:
-            raise self._stale("learned")
+            raise self.stale("learned")
         if slot > first_slot and first_revision != revision:
             self.require_no_entries(first_slot, slot, first_revision)
 
@@ -205,8 +208,9 @@ class Checks:
         revision = None
         for row in self._connection.execute(schema.READ_LEARNED, (LOG, first_slot)):
             self.require_next(row, first_slot, revision)
-            is_intact = schema.is_intact("learned", row)
-            yield row, is_intact
+            whole = self._pieces.verified("learned", row)
+            is_intact = whole is not None
+            yield whole or row, is_intact
             first_slot = row[1] + 1
             revision = row[4] + row[5] if is_intact else None
         self.require_no_entries(first_slot)
@@ -247,17 +251,18 @@ class Checks:
         revision = None
         for row_and_term in self._connection.execute(statement, self._key):
             row = row_and_term[:-1]
-            is_intact = schema.is_intact(table, row)
+            whole = self._pieces.verified(table, row)
+            is_intact = whole is not None
             if not is_intact:
                 found.append(self.damage_in(table, row))
             if row[:key_count] <= self._key:
-                raise self._stale(table)
+                raise self.stale(table)
             if table == "learned" and row[0] == LOG:
                 self.require_next(row, self._key[1] + 1 if self._key[:1] == (LOG,) else 0, revision)
                 revision = row[4] + row[5] if is_intact else None
             self._key = row[:key_count]
             added += self._term_of(table, row_and_term)
-            checked_bytes += RECORD_BYTES + sum([len(column) for column in row if type(column) is bytes])
+            checked_bytes += RECORD_BYTES + sum([len(column) for column in whole or row if type(column) is bytes])
             if checked_bytes >= limit_bytes:
                 break
         if checked_bytes:
@@ -266,7 +271,7 @@ class Checks:
 
     def _end_table(self, table: str) -> None:
         if not self._totals.end_pass(table):
-            raise self._stale(table)
+            raise self.stale(table)
         if table == "learned":
             self.check_log_end()
         del self._tables[0]

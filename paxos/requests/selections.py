@@ -4,30 +4,37 @@ A page ends when it is full, or when reading it has cost so much that writes sho
 be short, and a filtered page may be empty. Its `next_position` says where to continue.
 
 The cost of a stream's page depends only on the entries in it. The store maps each version to its revision, and the
-notes of that slot say which of its appends to decode.
+notes of that slot say which of its appends to read. A read by prefix searches the notes, and skips the slots without
+a match.
 """
 
 from bisect import bisect_left
 from collections.abc import Iterator
 
-from redpaxos.paxos.batch import entries_in_runs, entries_of, time_in
+from redpaxos.paxos.batch import entries_of
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.log import SelectedPage, Selection
-from redpaxos.paxos.notes import decode_notes
-from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.notes import Run, decode_notes
+from redpaxos.paxos.storage.reader import SlotView, StoreReader
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Entry
+from redpaxos.paxos.whole_slot import WholeSlot
 
 # The number of entries in a page without a `limit`.
 _PAGE_ENTRY_COUNT = 1000
 # The store is read in steps of this size.
 _SCAN_BYTES = 32 * 1024
+# The steps through the notes grow between these sizes, because a frequent prefix fills its page early.
+_FIRST_NOTES_BYTES = 4 * 1024
+_MOST_NOTES_BYTES = 128 * 1024
 # The components of a page's estimated cost to the node.
 _READ_SECONDS = 500e-6
 _SLOT_SECONDS = 12e-6
 _LOOKUP_SECONDS = 24e-6
+_NOTES_SECONDS = 2e-6
 _ENTRY_SECONDS = 1e-6
+_SEARCHED_BYTE_SECONDS = 2e-9
 _BYTE_SECONDS = 8e-9
 # A page ends with the slot that reaches this cost, which bounds how long a write waits behind it. Each read also waits
 # for the writes in flight, so with much smaller pages a consumer could not catch up with a busy publisher.
@@ -55,12 +62,13 @@ class PageReader:
     def _is_full(self) -> bool:
         return self.cost_seconds >= _PAGE_SECONDS or self._left_bytes <= 0 or len(self._entries) >= self._limit_count
 
-    def _charge(self, slot: Learned, entry_count: int) -> None:
-        self.cost_seconds += _SLOT_SECONDS + entry_count * _ENTRY_SECONDS + len(slot.value) * _BYTE_SECONDS
+    def _charge(self, read_bytes: int, entry_count: int) -> None:
+        self.cost_seconds += _SLOT_SECONDS + entry_count * _ENTRY_SECONDS + read_bytes * _BYTE_SECONDS
 
     def _add(self, entries: list[Entry]) -> None:
         self._entries += entries
-        self._left_bytes -= sum([len(entry.value) + len(entry.id) + len(entry.stream) for entry in entries])
+        for entry in entries:
+            self._left_bytes -= len(entry.value) + len(entry.id) + len(entry.stream)
 
     # ---- the log -----------------------------------------------------------------------------------------------------
 
@@ -73,45 +81,86 @@ class PageReader:
         if self._selection.since:
             # Times never decrease, so a binary search works.
             start += bisect_left(range(start, end), self._selection.since, key=self._time_at)
-        next_revision = self._scan(start) if start < end else start
+        scan = self._search if self._selection.prefix else self._scan
+        next_revision = scan(start, end) if start < end else start
         if len(self._entries) > self._limit_count:
             next_revision = self._entries[self._limit_count].revision
         return SelectedPage(number, tuple(self._entries[: self._limit_count]), first, end, next_revision)
 
     def _time_at(self, revision: int) -> int:
         self.cost_seconds += _LOOKUP_SECONDS
-        return time_in(self._slot_of(revision), revision)
+        return self._view_of(revision).time_of(revision)
 
-    def _scan(self, start: int) -> int:
-        """Add the selected entries from this revision on, and return the first revision that was not scanned."""
+    def _search(self, start: int, end: int) -> int:
+        """Like _scan(), but skip the slots whose notes have no stream with the prefix."""
+        # A name is part of the encoded notes, so most of them need no decoding.
+        encoded_prefix = self._selection.prefix.encode()
+        step_bytes = _FIRST_NOTES_BYTES
+        while True:
+            page = self._store_reader.notes_from(start, step_bytes)
+            candidates = [notes for notes in page.notes if encoded_prefix in notes]
+            if 2 * sum([notes.count(encoded_prefix) for notes in candidates]) > page.end_revision - start:
+                # Most entries match, so reading their slots in order costs less than looking up each one.
+                start = self._scan(start, page.end_revision)
+            else:
+                start = self._look_up(candidates, start, page.end_revision)
+            self.cost_seconds += len(page.notes) * _NOTES_SECONDS + page.plain_count * _SLOT_SECONDS
+            self.cost_seconds += sum(map(len, page.notes)) * _SEARCHED_BYTE_SECONDS
+            if start >= end or self._is_full:
+                return start
+            step_bytes = min(2 * step_bytes, _MOST_NOTES_BYTES)
+
+    def _look_up(self, candidates: list[bytes], start: int, end: int) -> int:
+        """Like _scan(), but read only from the slots with these notes."""
+        for notes in candidates:
+            self.cost_seconds += len(notes) * _BYTE_SECONDS
+            if runs := self._with_prefix(notes, start):
+                self._add(self._entries_in(self._view_of(runs[0].revision), runs))
+                if self._is_full:
+                    return runs[-1].revision + runs[-1].count
+        return end
+
+    def _with_prefix(self, notes: bytes, start: int) -> list[Run]:
+        """Return the runs of the entries that have the prefix, from this revision on."""
         prefix = self._selection.prefix
+        runs = [run for run in decode_notes(notes).runs if run.stream.startswith(prefix)]
+        return [run.part(start - run.revision, run.count) for run in runs if run.revision + run.count > start]
+
+    def _scan(self, start: int, end: int) -> int:
+        """Add the selected entries between these revisions, and return the first revision that was not scanned."""
         next_revision = start
         for slot in self._slots_from(start):
-            self._charge(slot, slot.command_count)
-            if prefix:
-                runs = [run for run in decode_notes(slot.notes).runs if run.stream.startswith(prefix)]
-                self._add([entry for entry in entries_in_runs(slot, runs) if entry.revision >= start])
+            self._charge(len(slot.value), slot.command_count)
+            if self._selection.prefix:
+                self._add(WholeSlot(slot).entries(self._with_prefix(slot.notes, start)))
             else:
                 self._left_bytes -= len(slot.value)
                 entries = entries_of(slot, self._store_reader) if slot.command_count else ()
                 self._entries += [entry for entry in entries if entry.revision >= start]
             next_revision = max(next_revision, slot.first_revision + slot.command_count)
-            if self._is_full:
-                break
-        return next_revision
+            if self._is_full or next_revision >= end:
+                return next_revision
+        raise _missing(next_revision)
 
     def _slots_from(self, revision: int) -> Iterator[Learned]:
         """Yield the stored slots, starting at the slot of this revision."""
-        first_slot = self._slot_of(revision).slot
-        while slots := self._store_reader.learned(LOG, first_slot, _SCAN_BYTES):
+        first = self._store_reader.learned_at_revision(LOG, revision)
+        slots = [first] if first else []
+        while slots:
             yield from slots
-            first_slot = slots[-1].slot + 1
+            slots = self._store_reader.learned(LOG, slots[-1].slot + 1, _SCAN_BYTES)
 
-    def _slot_of(self, revision: int) -> Learned:
-        slot = self._store_reader.learned_at_revision(LOG, revision)
-        if slot is None:
-            raise InvariantViolation(f"revision {revision} is neither trimmed nor in the store")
-        return slot
+    def _view_of(self, revision: int) -> SlotView:
+        view = self._store_reader.view_at_revision(revision)
+        if view is None:
+            raise _missing(revision)
+        return view
+
+    def _entries_in(self, view: SlotView, runs: list[Run]) -> list[Entry]:
+        entries = view.entries(runs)
+        self.cost_seconds += _LOOKUP_SECONDS
+        self._charge(view.read_bytes, len(entries))
+        return entries
 
     # ---- one stream --------------------------------------------------------------------------------------------------
 
@@ -147,14 +196,21 @@ class PageReader:
         return self._store_reader.revision_of_version(self._selection.stream, version)
 
     def _add_from_slot(self, revision: int, versions: range) -> int:
-        """Add the first of these versions, which has this revision, and the others in its slot. Return their number."""
+        """Add the first of these versions, which has this revision, and those near it. Return their number."""
         stream = self._selection.stream
-        slot = self._slot_of(revision)
-        runs = [run for run in decode_notes(slot.notes).runs if run.stream == stream]
-        entries = [entry for entry in entries_in_runs(slot, runs) if entry.version in versions][:: versions.step]
+        view = self._view_of(revision)
+        ascending = versions[:: versions.step]
+        runs = [
+            run.part(ascending.start - run.version, ascending.stop - run.version)
+            for run in view.runs_around(revision)
+            if run.stream == stream and ascending.start - run.count < run.version < ascending.stop
+        ]
+        entries = self._entries_in(view, runs)[:: versions.step]
         if not entries or entries[0].version != versions.start:
-            raise InvariantViolation(f"version {versions.start} of stream {stream!r} is not in slot {slot.slot}")
-        self.cost_seconds += _LOOKUP_SECONDS
-        self._charge(slot, len(entries))
+            raise InvariantViolation(f"version {versions.start} of stream {stream!r} is not in slot {view.slot}")
         self._add(entries)
         return len(entries)
+
+
+def _missing(revision: int) -> InvariantViolation:
+    return InvariantViolation(f"revision {revision} is neither trimmed nor in the store")

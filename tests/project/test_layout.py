@@ -50,7 +50,7 @@ PLANTED_IMPORTS = (
     ("paxos.messages.planted", "redpaxos.paxos.consensus", "paxos"),
     ("paxos.consensus.planted", "redpaxos.paxos.requests", "paxos"),
     ("paxos.election.planted", "redpaxos.paxos.requests", "paxos"),
-    ("paxos.storage.planted", "redpaxos.paxos.values", "paxos"),
+    ("paxos.storage.planted", "redpaxos.paxos.batch", "paxos"),
     *(("paxos.impure", module, "pure") for module in IMPURE),
     ("classes.impure", "threading", "pure"),
     *((f"{part}.class_user", "redpaxos.classes", "core") for part in PARTS),

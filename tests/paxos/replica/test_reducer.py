@@ -12,7 +12,6 @@ from redpaxos.paxos.batch import (
     decode_batch,
     encode_batch,
     entries_from,
-    entries_in_runs,
     is_reduced,
     reduced,
 )
@@ -29,6 +28,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import Horizon, ReducedThrough, Truncated
 from redpaxos.paxos.values import Append, Command, DigestRequest, Operations, Part, Trim, Upgrade
+from redpaxos.paxos.whole_slot import WholeSlot
 from tests.helpers.node_context import FIRST, context, empty_store, end_cycle, started
 
 WASTE = b'"%b"' % (b"waste" * 40)
@@ -100,7 +100,7 @@ def test_a_truncated_slot_keeps_only_its_entries(actions, page_bytes):
     row = node.row(2)
     assert WASTE not in row.value
     assert node.entries() == entries
-    assert entries_in_runs(row, decode_notes(row.notes).runs) == [entry for entry in entries if entry.stream]
+    assert WholeSlot(row).entries(decode_notes(row.notes).runs) == [entry for entry in entries if entry.stream]
     assert chosen_checksum(row.value, decode_batch(row.value)) == zlib.crc32(chosen.value)
     assert len(decode_batch(chosen_slot(row, node.store).value).actions) == row.command_count
     assert reduced(row, node.store) is None

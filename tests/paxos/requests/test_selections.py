@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.batch import encode_batch, entries_from
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, JsonRead, Trimmed
 from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, Selection, TrimLog
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.requests import log_pages
+from redpaxos.paxos.requests import log_pages, selections
 from redpaxos.paxos.requests.log_pages import CONTINUE, LogPageHandler
 from redpaxos.paxos.requests.selections import PageReader
 from redpaxos.paxos.role_group import RoleGroup
@@ -77,20 +77,41 @@ def test_a_prefix_selects_streams_and_its_page_says_how_far_it_has_scanned(leade
         ({"position": 4, "prefix": "a", "limit": 1}, [4], 5),
         ({"position": 4, "prefix": "a", "limit": 2}, [4, 5], 7),
         ({"position": 0, "prefix": "ab"}, [7], 11),
+        ({"position": 0, "prefix": "ab", "limit": 1}, [7], 8),
         ({"position": 1, "prefix": "c"}, [], 11),
     ]:
         page = read(leader, **fields)
         assert (revisions(page), page.next_position) == (expected, next_revision)
 
 
-def test_a_page_ends_at_its_size_or_its_cost_even_if_it_is_empty():
+def test_a_page_ends_at_its_size_or_its_cost_even_if_it_is_empty(monkeypatch):
     leader = StreamLeader()
-    for _ in range(25):
+    for _ in range(2):
         leader.write(to("a", *range(1000)))
+    for _ in range(300):
+        leader.write(PLAIN)
+    monkeypatch.setattr(selections, "_PAGE_SECONDS", 0.002)
     page = read(leader, 1, prefix="b")
     assert not page.entries
     assert 1 < page.next_position < page.end_revision
     assert read(leader, 1, 5000, "a", limit_bytes=1).next_position == 1001
+
+
+def test_a_frequent_prefix_and_a_name_that_only_contains_the_prefix_select_the_right_entries():
+    leader = StreamLeader()
+    for _ in range(100):
+        leader.write(to("order/1", 1), to("order/2", 1), to("old order/1", 1))
+    leader.write(to("no refund/1", 1))
+    assert revisions(read(leader, 2, prefix="order/")) == [each for each in range(2, 301) if each % 3]
+    assert read(leader, 2, prefix="refund/") == SelectedPage(0, (), 1, 302, 302)
+
+
+def test_a_large_slot_that_fills_most_of_a_page_ends_it():
+    leader = StreamLeader()
+    leader.write(PLAIN, Command("", b"1" * 70_000))
+    leader.write(PLAIN)
+    assert [entry.revision for entry in entries_from(LOG, 2, 100_000, leader.store)] == [2]
+    assert [entry.revision for entry in entries_from(LOG, 2, 200_000, leader.store)] == [2, 3]
 
 
 def test_since_starts_at_the_first_entry_at_or_after_a_time(leader):
@@ -108,10 +129,11 @@ def test_a_wrong_position_in_the_index_stops_the_node(leader, monkeypatch):
         read(leader, 1, 1, "a")
 
 
-def test_a_missing_slot_stops_the_node(leader, monkeypatch):
+@pytest.mark.parametrize("stream", ["a", ""])
+def test_a_missing_slot_stops_the_node(leader, monkeypatch, stream):
     monkeypatch.setattr(leader.store, "learned_at_revision", lambda *_: None)
     with pytest.raises(InvariantViolation):
-        read(leader, 1, 1, "a")
+        read(leader, 1, 1, stream)
 
 
 @pytest.mark.parametrize("is_backwards", [False, True])

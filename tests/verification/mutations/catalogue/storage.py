@@ -6,6 +6,7 @@ DAMAGE = "tests/actors/storage/test_damage.py::"
 OPENING = "tests/actors/storage/test_opening.py::"
 CONTRACT = "tests/actors/storage/test_contract.py::"
 JOURNAL = "tests/actors/storage/test_journal.py::"
+_ON_DISK = "tests/actors/storage/test_reads.py::"
 MOVES = "tests/actors/storage/test_write_behind.py::"
 CHECKS = "tests/actors/storage/test_checks.py::"
 STORES = "tests/simulation/test_real_stores.py::"
@@ -54,7 +55,7 @@ MUTANTS = (
     Mutant(
         "a repair replaces an intact slot",
         "Database._repair",
-        "not schema.is_intact('learned', row)",
+        "self.pieces.verified('learned', row) is None",
         "True",
         "what is damaged is refused",
         CHECKS + "test_a_repair_changes_no_intact_or_missing_slot",
@@ -170,6 +171,38 @@ MUTANTS = (
         "False",
         "PMS 2.5: what was promised outlives a failure",
         MOVES + "test_a_transaction_without_changes_is_synced_because_earlier_ones_may_not_be",
+    ),
+    Mutant(
+        "a read ignores a buffered purge",
+        "JournalStorage._add_waiting",
+        "self._tail = None",
+        "pass",
+        "a store returns what was last written",
+        _ON_DISK + "test_reads_follow_a_slot_that_is_rewritten_and_removed",
+    ),
+    Mutant(
+        "a view outlives the slot's rewriting",
+        "SqliteStorage._remember",
+        "self._views.clear()",
+        "pass",
+        "a store returns what was last written",
+        _ON_DISK + "test_reads_follow_a_slot_that_is_rewritten_and_removed",
+    ),
+    Mutant(
+        "a piece is returned unchecked",
+        "Pieces.read",
+        "list(map(crc32, pieces)) != checksums",
+        "False",
+        "what is damaged is refused",
+        _ON_DISK + "test_a_damaged_piece_is_refused_reported_and_repaired",
+    ),
+    Mutant(
+        "a slot whose notes are lost counts as plain",
+        "NotesScan.read",
+        "row[1] != slot",
+        "False",
+        "what is damaged is refused",
+        _ON_DISK + "test_a_lost_row_never_hides_entries_from_a_prefix",
     ),
     Mutant(
         "a store answers without what waits for the database",

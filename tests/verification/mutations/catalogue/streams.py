@@ -7,6 +7,7 @@ ANSWERED = f"{_TESTS}::test_every_kind_of_append_and_read_gets_a_correct_respons
 EXPIRED = f"{_TESTS}::test_a_node_that_has_missed_trimmed_slots_gets_every_last_version[ids expire]"
 TRIMMED = f"{_TESTS}::test_a_node_that_has_missed_trimmed_slots_gets_every_last_version[ids stay]"
 REPAIRED = f"{_TESTS}::test_a_repaired_row_has_its_versions_and_times"
+SPANNING = f"{_TESTS}::test_reads_span_the_buffer_and_the_database_during_trims_and_crashes"
 
 _APPENDS = (
     Mutant(
@@ -188,13 +189,58 @@ _READS = (
     ),
     Mutant(
         "a page by prefix continues after its last match",
-        "PageReader._scan",
-        "max(next_revision, slot.first_revision + slot.command_count)",
-        "self._entries[-1].revision + 1 if self._entries else start",
+        "PageReader._search",
+        "return start",
+        "return self._entries[-1].revision + 1 if self._entries else self._selection.position",
         "a filtered page says how far it has scanned, even if it is empty",
         ANSWERED,
         "its next revision is",
     ),
 )
 
-MUTANTS = (*_APPENDS, *_LAST_VERSIONS, *_READS)
+_STORED_READS = (
+    Mutant(
+        "a scan of the log ends with the database",
+        "JournalStorage._log_from",
+        "chain(stored, tail.slots_from(first_slot))",
+        "iter(stored)",
+        "a read reflects every earlier append",
+        SPANNING,
+    ),
+    Mutant(
+        "a scan of the log skips to the buffered slots",
+        "LogTail.covers",
+        "self.slots[0].slot <= first_slot",
+        "True",
+        "a read reflects every earlier append",
+        SPANNING,
+    ),
+    Mutant(
+        "a lookup by revision ignores the buffered slots",
+        "JournalStorage._at_revision",
+        "group == LOG",
+        "False",
+        "a read reflects every earlier append",
+        SPANNING,
+    ),
+    Mutant(
+        "a read by prefix skips the buffered slots",
+        "JournalStorage.notes_from",
+        "tail.first_revision or end_revision",
+        "end_revision",
+        "a read reflects every earlier append",
+        SPANNING,
+        "pages: ",
+    ),
+    Mutant(
+        "a value of a wide append is taken from the start of its block",
+        "OutlinedSlot._values",
+        "items[index]",
+        "items[min(items)]",
+        "an entry is the same in every read",
+        SPANNING,
+        "pages: ",
+    ),
+)
+
+MUTANTS = (*_APPENDS, *_LAST_VERSIONS, *_READS, *_STORED_READS)

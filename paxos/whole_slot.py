@@ -1,0 +1,44 @@
+"""Decodes some entries of a slot that has been read whole."""
+
+from collections.abc import Sequence
+
+import msgspec
+
+from redpaxos.paxos.batch import decode_lazily
+from redpaxos.paxos.notes import Run, decode_notes
+from redpaxos.paxos.storage.records import Learned
+from redpaxos.paxos.values import Append, Entry
+
+_decode_append = msgspec.msgpack.Decoder(Append).decode
+
+
+class WholeSlot:
+    """A SlotView (storage/reader.py) of a slot in memory. It decodes only the appends that are asked for."""
+
+    def __init__(self, learned: Learned) -> None:
+        self.slot = learned.slot
+        self.read_bytes = len(learned.value) + len(learned.notes)
+        self._batch = decode_lazily(learned.value)
+        self._notes = decode_notes(learned.notes)
+
+    def runs_around(self, revision: int) -> Sequence[Run]:
+        """Return all runs."""
+        return self._notes.runs
+
+    def time_of(self, revision: int) -> int:
+        """Return the time of the entry with this revision."""
+        return self._notes.time_of(revision, self._batch.time)
+
+    def entries(self, runs: Sequence[Run]) -> list[Entry]:
+        """Return the entries of these runs."""
+        batch = self._batch
+        entries: list[Entry] = []
+        action_index = -1
+        for run in runs:
+            # The runs of one append are adjacent.
+            if run.action_index != action_index:
+                action_index = run.action_index
+                append = _decode_append(batch.actions[action_index])
+            time = self._notes.time_of(run.revision, batch.time)
+            entries += run.entries(self.slot, batch.ballot, (append.id, append.count), append.values, time)
+        return entries
