@@ -32,6 +32,14 @@ from tests.simulation.truncated_logs import without_short_horizon
 
 # With this, real stores write and merge the files of the stream index within a run.
 _SMALL_INDEX = ("redpaxos.actors.storage.stream_index", "_TABLE_ITEM_COUNT", 20)
+# With these, a few small appends make a slot with several pieces and blocks, and a prefix needs several steps.
+SMALL_PIECES = (
+    ("redpaxos.actors.storage.pieces", "_SPLIT_BYTES", 80),
+    ("redpaxos.actors.storage.pieces", "_SMALL_PAGE_PIECE_BYTES", 16),
+    ("redpaxos.actors.storage.pieces", "_LARGE_PAGE_PIECE_BYTES", 24),
+    ("redpaxos.actors.storage.outline", "_BLOCK_BYTES", 24),
+    ("redpaxos.paxos.requests.selections", "_FIRST_NOTES_BYTES", 100),
+)
 
 
 def _draw_cluster(rng: Random, seed: int) -> Plan:
@@ -70,7 +78,8 @@ def _any_faults(rng: Random, seed: int) -> Plan:
 
 def _truncated(rng: Random, seed: int) -> Plan:
     plan = _draw_truncating(rng, seed)
-    return replace(on_real_stores(plan, rng), limits=(*plan.limits, _SMALL_INDEX)) if rng.random() < 0.3 else plan
+    limits = (*plan.limits, _SMALL_INDEX, *SMALL_PIECES)
+    return replace(on_real_stores(plan, rng), limits=limits) if rng.random() < 0.3 else plan
 
 
 def _new_members(rng: Random, seed: int) -> Plan:

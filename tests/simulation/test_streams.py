@@ -13,9 +13,10 @@ from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED, ROW_REPAIRED, WALL_CLOCK_SET
 from redpaxos.simulation.scenarios.plan import LEADER, Fault, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw
+from redpaxos.simulation.scenarios.targeted.disks import on_real_stores
 from redpaxos.simulation.scenarios.targeted.streams import streaming
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
-from tests.simulation.streams import coverage, plan_with_streams
+from tests.simulation.streams import SMALL_PIECES, coverage, plan_with_streams
 
 NAMES = ("n1", "n2", "n3")
 SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, election_jitter_seconds=0.05)
@@ -59,6 +60,18 @@ def test_a_node_that_has_missed_trimmed_slots_gets_every_last_version(window_sec
     counts = counts_of(plan_of(seed, absence, duplicate_window_days=window_days, **settings) for seed in range(10))
     assert min(counts["state lacked"], counts["streams trimmed in part"]) > 0
     assert bool(counts["streams whose ids all expired"]) == (window_seconds < 1)
+
+
+@pytest.mark.slow
+def test_reads_span_the_buffer_and_the_database_during_trims_and_crashes() -> None:
+    def plan_on_disk(seed: int) -> Plan:
+        crash = Fault(1.8, "crash", (LEADER,), seconds=0.1)
+        plan = plan_of(seed, crash, snapshot_bytes=1500, kept_log_bytes=1, retention_entries=25)
+        frequent_moves = ("redpaxos.actors.storage.journaled", "_WAITING_COUNT", 8)
+        return replace(on_real_stores(plan, Random(seed)), limits=(*plan.limits, *SMALL_PIECES, frequent_moves))
+
+    counts = counts_of(map(plan_on_disk, range(8)))
+    assert min(counts["select answered"], counts["streams trimmed in part"]) > 0
 
 
 @pytest.mark.slow

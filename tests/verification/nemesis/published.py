@@ -1,6 +1,7 @@
 """Kill nodes under a publisher that repeats ids, some of them trimmed, and check that nothing is lost or doubled.
 
-A second publisher appends to streams, whose versions must survive the kills and the trims.
+A second publisher appends to streams, whose versions must survive the kills and the trims. It reads them back
+between its appends, and from every node after each kill.
 
 Run it as `python -m tests.verification.nemesis.published [KILLS [FILE [SEED]]]`.
 """
@@ -113,6 +114,8 @@ def kill_under_publisher(seed, kill_count):
             for each in appends[: single_count // 3]:
                 streams.publish([each])
                 streams.wait()
+                # The purge after the last trim may still be running.
+                streams.check_reads(client, first_revision)
             # The appends are spread among the other proposals, so that some are in flight at the kill.
             for index in range(10):
                 publisher.publish(ids[single_count + index :: 10])

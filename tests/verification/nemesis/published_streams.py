@@ -10,6 +10,10 @@ _CONTESTED = ("contested/0", "contested/1", "contested/2")
 _REPLY = "streams"
 
 
+def _rows(entries):
+    return [(entry.revision, entry.stream, entry.version, entry.value) for entry in entries]
+
+
 class StreamPublisher:
     """Writes to streams of three kinds, and checks each answer against all earlier ones.
 
@@ -51,10 +55,12 @@ class StreamPublisher:
 
     def _add(self, conditions):
         request_id = self.chance.randbytes(16).hex()
+        # A store keeps the slots of these few appends in pieces.
+        padding = "." * 20_000 if request_id.startswith("0") else ""
         self.requests[request_id] = [
             {
                 "stream": stream,
-                "values": [f"{request_id} {stream} {index}" for index in range(self.chance.choice((1, 1, 3)))],
+                "values": [f"{request_id} {stream} {index}{padding}" for index in range(self.chance.choice((1, 1, 3)))],
                 "if_version": version,
             }
             for stream, version in conditions.items()
@@ -123,6 +129,21 @@ class StreamPublisher:
             streams[stream].append((revision, version, value))
         return streams
 
+    def check_reads(self, client, first_revision, node=None):
+        """Require that reads by prefix and backwards have every kept entry. All appends must be answered.
+
+        The latest entries are usually in a store's buffer, and the others in its database.
+        """
+        kept = [
+            (revision, *entry[:3]) for revision, entry in sorted(self.entries.items()) if revision >= first_revision
+        ]
+        for prefix in ("account/", "dormant/1", "contested/", "none/"):
+            read = client.log(first_revision, prefix=prefix, node=node)
+            assert _rows(read) == [row for row in kept if row[1].startswith(prefix)], (node, prefix)
+        for name in {row[1] for row in kept[-5:]}:
+            own = [row for row in reversed(kept) if row[1] == name]
+            assert _rows(client.stream(name).read(backwards=True, limit=len(own), node=node)) == own, (node, name)
+
     def check_node(self, client, node, first_revision):
         """Require that a node that has caught up has each stream's kept entries, last version and times."""
         log = list(client.log(first_revision, node=node))
@@ -133,6 +154,7 @@ class StreamPublisher:
             if entry.stream
         }
         assert found == {revision: entry for revision, entry in self.entries.items() if revision >= first_revision}
+        self.check_reads(client, first_revision, node)
         for name, entries in self.by_stream().items():
             stream = client.stream(name)
             assert stream.last_version(node=node) == len(entries), (node, name)
