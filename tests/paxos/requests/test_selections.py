@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import encode_batch, entries_from
+from redpaxos.paxos.batch import compacted, encode_batch, entries_from, time_in
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, JsonRead, Trimmed
@@ -121,6 +121,11 @@ def test_since_starts_at_the_first_entry_at_or_after_a_time(leader):
     assert revisions(read(leader, 8, since=NOON + 1, prefix="a")) == [8, 10]
     leader.receive(TrimLog(7, 5, False), "c")
     assert revisions(read(leader, 0, 1, since=1)) == [5]
+
+
+def test_a_compacted_slot_keeps_its_time(leader):
+    slot = leader.store.learned_at_revision(LOG, 3)
+    assert time_in(replace(slot, value=compacted(slot, leader.store)), 3) == NOON + 1000
 
 
 def test_a_wrong_position_in_the_index_stops_the_node(leader, monkeypatch):
