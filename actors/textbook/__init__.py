@@ -25,8 +25,7 @@ A Prepare takes this path, so nothing that a subclass does can send a promise be
 3. On the member's thread, Pykka calls Acceptor.on_receive(), which is Member.on_receive() unless a subclass overrides
    it. That calls the receipt's deliver(), which is _requeue() in interception.py.
 4. On the node's thread, _handle() in interception.py dispatches the original to the roles. Acceptor.prepare() in
-   paxos/consensus/acceptor.py returns a record and a Promise. For a decree that is not in memory, paxos/fast_path.py
-   may give the same answer.
+   paxos/consensus/acceptor.py returns a record and a Promise.
 5. Outbox.write_then_send() in outgoing/outbox.py syncs the record, and then publishes the Promise.
 
 redpaxos.textbook exports the public names.

@@ -1,4 +1,4 @@
-"""Keep programs for earlier releases working. A new program needs nothing here, and no Paxos message is handled here.
+"""Keep programs for earlier releases working. A new program needs nothing here, and nothing here affects Paxos.
 
 Up to release 0.6, a member was a plain object instead of a Pykka actor. Three things follow from that:
 
