@@ -99,7 +99,7 @@ class Cycle:
         sequence_counter = SequenceCounter()
         self._known_senders = KnownSenders()
         self._peers = Peers(wiring.context, wiring.storage, self.store, sequence_counter.last, self._known_senders)
-        wiring.read_clocks()
+        self._read_clocks()
         self._detector = RollbackDetector(
             wiring.context,
             wiring.storage,
@@ -289,9 +289,15 @@ class Cycle:
         The clock is read last, so that the roles never see a time earlier than an item's arrival.
         """
         items = self._wiring.mailbox.take(_CYCLE_MESSAGE_COUNT)
-        self._wiring.read_clocks()
+        self._read_clocks()
         self._request_log.is_on = request_logger.isEnabledFor(logging.DEBUG)
         return items
+
+    def _read_clocks(self) -> None:
+        """Update the roles' monotonic time and their wall clock together."""
+        wiring = self._wiring
+        wiring.context.time.milliseconds = wiring.clock()
+        wiring.context.time.unix_milliseconds = wiring.wall_clock() // 1_000_000
 
     def _handle(self, items: Iterable[Item]) -> None:
         """Handle this iteration's items from the mailbox."""

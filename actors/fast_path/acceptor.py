@@ -77,7 +77,7 @@ class AcceptorFastPath(FastPath):
         # lets_pass() comes last, because it also records the frame as received.
         if not self._known_senders.lets_pass(channel, envelope):
             return None
-        self._wiring.read_clocks()
+        self._read_clocks()
         answer = self._outbox.answer_now(self._acceptor.accept(envelope.source, message))
         # A proposal also shows that the leader is alive.
         self._responder.note_proposal(envelope.source, message)
@@ -103,7 +103,7 @@ class AcceptorFastPath(FastPath):
             return False
         wiring = self._wiring
         generation = self._timers.generation
-        wiring.read_clocks()
+        self._read_clocks()
         self._receive(channel, payload)
         self._end_cycle()
         if self._timers.generation != generation:

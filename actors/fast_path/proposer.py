@@ -57,7 +57,7 @@ class ProposerFastPath(FastPath):
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> bool:
         """Propose a single operation, or count a vote for it. Return False if the event loop must handle the frame."""
-        self._wiring.read_clocks()
+        self._read_clocks()
         # lets_pass() comes last, because it also records the frame as received.
         if not self.leader.fits(envelope.source, message) or not self._known_senders.lets_pass(channel, envelope):
             return False
@@ -79,7 +79,7 @@ class ProposerFastPath(FastPath):
         request = self._json_intake.single_command(channel, payload)
         if request is None:
             return False
-        self._wiring.read_clocks()
+        self._read_clocks()
         if not self.leader.fits(self._node, request):
             return False
         self._meter.note_fast_path_published(request.commands[0])
