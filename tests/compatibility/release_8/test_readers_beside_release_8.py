@@ -33,7 +33,7 @@ def backup(tmp_path):
     """Return a backup whose stream "a" fills five pages."""
     with LocalCluster("memory") as nodes, nodes.connect(timeout=60) as client:
         for _ in range(5):
-            client.stream("a").append("x" * 40_000)
+            client.stream("a").append("x" * 150_000)
         take_backup(client, nodes.name, tmp_path / "backup", timeout=60)
     return tmp_path / "backup"
 
