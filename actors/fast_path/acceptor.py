@@ -77,7 +77,7 @@ class AcceptorFastPath(FastPath):
         # lets_pass() comes last, because it also records the frame as received.
         if not self._known_senders.lets_pass(channel, envelope):
             return None
-        self._read_clocks()
+        self._time.milliseconds = self._clock()
         answer = self._outbox.answer_now(self._acceptor.accept(envelope.source, message))
         # A proposal also shows that the leader is alive.
         self._responder.note_proposal(envelope.source, message)

@@ -40,6 +40,8 @@ class ProposerFastPath(FastPath):
     ) -> None:
         """Keep references to the event loop's components. `touched` holds the role groups that `end_cycle` flushes."""
         super().__init__(wiring, known_senders, outbox, timers)
+        self._time = wiring.context.time
+        self._clock = wiring.clock
         self._meter = outbox.meter
         self._request_log = outbox.request_log
         self._detector = detector
@@ -57,7 +59,7 @@ class ProposerFastPath(FastPath):
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> bool:
         """Propose a single operation, or count a vote for it. Return False if the event loop must handle the frame."""
-        self._read_clocks()
+        self._time.milliseconds = self._clock()
         # lets_pass() comes last, because it also records the frame as received.
         if not self.leader.fits(envelope.source, message) or not self._known_senders.lets_pass(channel, envelope):
             return False
@@ -79,7 +81,7 @@ class ProposerFastPath(FastPath):
         request = self._json_intake.single_command(channel, payload)
         if request is None:
             return False
-        self._read_clocks()
+        self._time.milliseconds = self._clock()
         if not self.leader.fits(self._node, request):
             return False
         self._meter.note_fast_path_published(request.commands[0])
@@ -88,6 +90,9 @@ class ProposerFastPath(FastPath):
 
     def _propose(self, source: str, call: Request) -> None:
         """Send the proposal, then let the local acceptor vote, so that all acceptors sync in parallel."""
+        # Only entries have a time, and a Call adds none.
+        if type(call) is not Call:
+            self._read_clocks()
         effects = self.leader.propose(call)
         self._timers.change(LOG, effects.timers)
         own_proposal = self._outbox.propose_now(effects.send)
@@ -114,6 +119,7 @@ class ProposerFastPath(FastPath):
         answer = self.leader.answer(executed)
         if answer is None:
             # The slot produced more than one simple reply, so finish it like a normal cycle.
+            self._read_clocks()
             self._touched[LOG] = self._log
             self._collect(LOG, self.leader.settle(executed, is_answered=False))
             self._end_cycle()
