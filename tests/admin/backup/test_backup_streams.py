@@ -159,15 +159,16 @@ def test_a_backup_has_the_versions_of_its_moment_although_they_are_superseded_an
         assert client.propose("next", timeout=20).revision == 21
 
 
-def test_a_stream_can_be_read_before_a_restore_has_trimmed_the_log(saved, redis_server, tmp_path):
+def test_a_stream_cannot_be_read_before_a_restore_has_trimmed_the_log(saved, redis_server, tmp_path):
     directory, _, _ = saved
     trim = Client.trim
 
     def read_and_trim(client, *args, **kwargs):
-        assert answer_to(cluster, read=1, stream="closed")["first_version"] == 3
+        assert answer_to(cluster, read=1, stream="closed")["reason"].startswith("unknown: a backup is being restored")
         return trim(client, *args, **kwargs)
 
     with running(redis_server, tmp_path / f"early-{directory.name}") as (cluster, _):
         with patch.object(Client, "trim", read_and_trim):
             code, said = run(cluster, f"restore {directory / 'online'} --timeout 20")
         assert code == 0, said
+        assert answer_to(cluster, read=1, stream="closed")["first_version"] == 3

@@ -5,6 +5,7 @@ import sys
 
 import pytest
 
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.helpers.cluster import Cluster
 from tests.helpers.member_changes import run
 from tests.helpers.reply_channel import answer_to
@@ -32,7 +33,7 @@ def test_streams_are_refused_wherever_they_would_be_lost(redis_server, tmp_path,
         assert (offline[0] != 0, (tmp_path / "by-old").exists()) == (True, False)
     with running(redis_server, tmp_path / "held-empty", highest_release=7) as (cluster, client):
         code, said = run_with(old, cluster, "restore", tmp_path / "by-new")
-        assert (code, "has backup format 3, written by release 8" in said) == (3, True), said
+        assert (code, f"has backup format 3, written by release {RELEASE}" in said) == (3, True), said
         code, said = run(cluster, f"restore {tmp_path / 'by-new'} --timeout 20")
         assert (code, "a restore of streams requires redpaxos 0.8" in said) == (3, True), said
         assert client.propose("first", timeout=20).revision == 1
