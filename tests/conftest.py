@@ -33,13 +33,13 @@ if sys.platform == "darwin":
     resource.setrlimit(resource.RLIMIT_NOFILE, (max(_soft, 1024), _hard))
 
 _CLOSE_SECONDS = 60.0
-# One worker runs a whole file. In their usual place near the end, these would leave the other workers idle.
+# One worker runs a whole file. If they started late, these would leave the other workers idle.
 _LONG_FILES = (
     "tests/verification/mutations/test_killed_by_their_own.py",
     "tests/verification/mutations/test_engines.py",
-    "tests/verification/power/test_failures.py",
+    "tests/locks/ownership/test_table.py",
     "tests/project/manual/test_blocks.py",
-    "tests/transport/test_changing_logins.py",
+    "tests/project/manual/test_production.py",
 )
 
 
