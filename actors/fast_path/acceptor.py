@@ -103,7 +103,8 @@ class AcceptorFastPath(FastPath):
             return False
         wiring = self._wiring
         generation = self._timers.generation
-        self._read_clocks()
+        self._time.milliseconds = self._clock()
+        self._time.unix_milliseconds = wiring.wall_clock() // 1_000_000
         self._receive(channel, payload)
         self._end_cycle()
         if self._timers.generation != generation:

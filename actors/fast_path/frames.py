@@ -44,12 +44,6 @@ class FastPath:
         (group_message,) = envelope.messages
         return group_message.group == LOG and self.take(channel, envelope, group_message.message)
 
-    def _read_clocks(self) -> None:
-        """Update the roles' monotonic time and their wall clock together, as a cycle does."""
-        wiring = self._wiring
-        wiring.context.time.milliseconds = wiring.clock()
-        wiring.context.time.unix_milliseconds = wiring.wall_clock() // 1_000_000
-
     def take(self, channel: str, envelope: Envelope, message: Message) -> object:
         """Handle a frame's only message outside the event loop. To decline, return a falsy value and change nothing."""
         raise NotImplementedError

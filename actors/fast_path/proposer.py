@@ -92,7 +92,7 @@ class ProposerFastPath(FastPath):
         """Send the proposal, then let the local acceptor vote, so that all acceptors sync in parallel."""
         # Only entries have a time, and a Call adds none.
         if type(call) is not Call:
-            self._read_clocks()
+            self._time.unix_milliseconds = self._wiring.wall_clock() // 1_000_000
         effects = self.leader.propose(call)
         self._timers.change(LOG, effects.timers)
         own_proposal = self._outbox.propose_now(effects.send)
@@ -119,7 +119,7 @@ class ProposerFastPath(FastPath):
         answer = self.leader.answer(executed)
         if answer is None:
             # The slot produced more than one simple reply, so finish it like a normal cycle.
-            self._read_clocks()
+            self._time.unix_milliseconds = self._wiring.wall_clock() // 1_000_000
             self._touched[LOG] = self._log
             self._collect(LOG, self.leader.settle(executed, is_answered=False))
             self._end_cycle()

@@ -3,6 +3,8 @@
 The header also carries the store's write position, which other nodes use to detect a rollback.
 """
 
+from functools import partial
+
 from redpaxos.actors.outgoing.routes import Route
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.membership.peers import Peers
@@ -15,11 +17,8 @@ class Envelopes:
 
     def __init__(self, wiring: Wiring, store: str, peers: Peers, detector: RollbackDetector) -> None:
         identity = wiring.storage.identity
-        self._cluster = identity.cluster
-        self._node = wiring.context.node
-        self._store = store
-        self._store_id = identity.store_id
-        self._incarnation = identity.incarnation
+        sender = identity.cluster, wiring.context.node, store, identity.store_id, identity.incarnation
+        self._new_envelope = partial(Envelope, *sender)
         self._fingerprint = wiring.context.quorum.fingerprint
         self._releases = wiring.context.releases
         self._highest_release = wiring.context.settings.max_cluster_version
@@ -44,12 +43,7 @@ class Envelopes:
         # A response names the store that sent the request, so that a node that has since lost its store cannot lead
         # with promises made to the lost store.
         addressee = peers.known.get(route.addressee, "")
-        return Envelope(
-            self._cluster,
-            self._node,
-            self._store,
-            self._store_id,
-            self._incarnation,
+        return self._new_envelope(
             number,
             messages,
             self._fingerprint,

@@ -17,15 +17,18 @@ _CLIENT_COUNT = 8
 class RestoreState:
     """Whether a restore has begun and not finished, and who performs it."""
 
-    __slots__ = ("clients", "is_unfinished")
+    __slots__ = ("clients", "has_just_begun", "is_unfinished")
 
     def __init__(self) -> None:
         self.is_unfinished = False
+        # Whether the replica has yet to notify the other roles of the first step.
+        self.has_just_begun = False
         # The clients that have sent a step of the unfinished restore.
         self.clients: tuple[str, ...] = ()
 
     def note_step(self, client: str, *, is_unfinished: bool) -> None:
         """Record that the key-value store has accepted a step from this client."""
+        self.has_just_begun = is_unfinished and (self.has_just_begun or not self.is_unfinished)
         self.is_unfinished = is_unfinished
         if not is_unfinished:
             self.clients = ()

@@ -12,7 +12,7 @@ from redpaxos.admin.backup.log import RestoredLog
 from redpaxos.admin.backup.source import Source, ask
 from tests.helpers.cluster import eventually
 from tests.helpers.member_changes import run
-from tests.helpers.reply_channel import answer_to
+from tests.helpers.reply_channel import answer_to, published
 from tests.helpers.retention import (
     NO_WINDOW,
     PURGING,
@@ -164,7 +164,8 @@ def test_a_stream_cannot_be_read_before_a_restore_has_trimmed_the_log(saved, red
     trim = Client.trim
 
     def read_and_trim(client, *args, **kwargs):
-        assert answer_to(cluster, read=1, stream="closed")["reason"].startswith("unknown: a backup is being restored")
+        with published(cluster, {"read": 1, "stream": "closed"}) as answers:
+            assert next(answers)["reason"].startswith("unknown: a backup is being restored")
         return trim(client, *args, **kwargs)
 
     with running(redis_server, tmp_path / f"early-{directory.name}") as (cluster, _):
