@@ -172,4 +172,4 @@ def test_a_stream_cannot_be_read_before_a_restore_has_trimmed_the_log(saved, red
         with patch.object(Client, "trim", read_and_trim):
             code, said = run(cluster, f"restore {directory / 'online'} --timeout 20")
         assert code == 0, said
-        assert answer_to(cluster, read=1, stream="closed")["first_version"] == 3
+        assert answer_to(cluster, read=1, stream="closed")["last_version"] == 3
