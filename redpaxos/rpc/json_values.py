@@ -13,14 +13,18 @@ import msgspec
 _INTEGER_DIGITS = 4000
 """By default, Python does not convert a string of more than 4300 digits to an int."""
 
-# msgspec parses digits into 64 bits, so it gets no text with a number that may need more.
+# msgspec has its own limits on digits, so it gets no text with a very long number.
 _NUMBERS_AS_ZEROS = bytes.maketrans(b"123456789-.", b"0" * 11)
-_LONG_NUMBER = b"0" * 20
+_LONG_NUMBER = b"0" * 512
+# A sample of the bytes rules out such a number in most texts, at a fraction of the cost.
+_SAMPLE = slice(None, None, 32)
+_SAMPLED_NUMBER = _LONG_NUMBER[_SAMPLE]
 
 
 def from_json(text: bytes) -> Any:
     """Return the value of a JSON text."""
-    if _LONG_NUMBER not in text.translate(_NUMBERS_AS_ZEROS):
+    may_be_long = text[_SAMPLE].translate(_NUMBERS_AS_ZEROS).find(_SAMPLED_NUMBER) >= 0
+    if not may_be_long or _LONG_NUMBER not in text.translate(_NUMBERS_AS_ZEROS):
         try:
             return _decode_quickly(text)
         except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):

@@ -20,6 +20,18 @@ def test_an_unusual_value_is_decoded_as_python_does(text):
     assert repr(from_json(text.encode(errors="surrogatepass"))) == repr(json.loads(text))
 
 
+def test_integers_around_64_bits_and_long_numbers_are_exact():
+    texts = [str(number) for number in range(-(10**20), 10**20, 10**16 + 1)]
+    for count in range(1, 1000):
+        texts += [
+            "7" * count,
+            f"{'7' * count}e-{count}",
+            f"0.{'0' * count}7e{count}",
+            f"9007199254740993.{'0' * count}1",
+        ]
+    assert [text for text in texts if repr(from_json(text.encode())) != repr(json.loads(text))] == []
+
+
 def test_floats_are_rounded_as_python_does():
     random = Random(0)
     for _ in range(20_000):
