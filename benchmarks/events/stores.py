@@ -129,4 +129,7 @@ def postgres_store(directory: Path, programs: Path) -> Iterator[EventStore]:
         retry(lambda: connection.execute(standbys).rowcount == len(standby_ports), "the standbys connect")
         connection.execute(_SCHEMA)
         version = connection.info.parameter_status("server_version")
-        yield _PostgresStore(connection, f"{version}, psycopg {psycopg.__version__} ({psycopg.pq.__impl__})")
+        about = f"{version}, psycopg {psycopg.__version__} ({psycopg.pq.__impl__})"
+        if psycopg.pq.__impl__ == "python":
+            about += "; WARNING: this driver is slow, so install psycopg[binary] for a fair comparison"
+        yield _PostgresStore(connection, about)
