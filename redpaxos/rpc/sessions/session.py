@@ -46,6 +46,8 @@ _OPENED = ResultKind.OPENED
 _EXPIRED = ResultKind.EXPIRED
 _REFUSED = ResultKind.REFUSED
 _DONE_KINDS = (ResultKind.DONE, ResultKind.ALIVE)
+# During a restore, an operation with less time left than this is not sent again.
+_LAST_ATTEMPT_SECONDS = 0.5
 
 
 class SessionTable(Protocol):
@@ -290,6 +292,11 @@ class ClientSession:
         # Only the leader's own reason matters. Another node only names the leader.
         self._refusal = message.reason if source == message.leader else ""
         self._close_attempt(message.attempt, source)
+        if self._refusal == RESTORING:
+            # If one more attempt were in flight at the deadline, a certain "not done" would become "unknown".
+            for pending in self._backlog.operations():
+                if not pending.attempts and pending.deadline < self._loop.now + _LAST_ATTEMPT_SECONDS:
+                    self._give_up(pending)
 
     def _close_attempt(self, attempt: int, node: str) -> None:
         """Record that an attempt was not executed and never will be, and stop using the node that did not accept it.
