@@ -4,7 +4,8 @@ A replica that skips a call has the wrong sessions and quota, and so cannot even
 stops before that slot has any effect (replica.py), and never has a digest, snapshot or backup of an incomplete state.
 
 Nodes before release 9 continued instead, so a whole cluster may have abandoned a machine. A replay accepts a skipped
-call if a later digest in the log shows that the majority skipped it too.
+call if a later digest in the log shows that the majority skipped it too. A cluster with one replica has no
+digests, so a replay also accepts a call after which this node may have led without the machine (snapshots.py).
 """
 
 from collections.abc import Iterable
@@ -31,6 +32,8 @@ class MachineUse:
         self.skipped: dict[str, int] = {}
         # The last slot with a call, until the log confirms a digest of that slot or a later one.
         self.called_slot: int | None = None
+        # The majority's digests in the log cover the slots below this one.
+        self._confirmed_end = 0
 
     def record_call(self, machine: str, slot: int, *, is_missing: bool) -> None:
         """Record that a slot calls a user-defined machine."""
@@ -49,6 +52,13 @@ class MachineUse:
         """Record that the majority had this replica's state after this slot, and so has skipped the same calls."""
         self.skipped = {machine: last for machine, last in self.skipped.items() if last > slot}
 
+    def accept_unchecked(self, end_slot: int) -> list[str]:
+        """Accept the skipped calls below this slot that no digest covers, and return their machines."""
+        accepted = [machine for machine, last in self.skipped.items() if self._confirmed_end <= last < end_slot]
+        for machine in accepted:
+            del self.skipped[machine]
+        return accepted
+
     def require_complete(self) -> None:
         """Raise MissingMachineError if this replica has skipped a call that other replicas may have executed."""
         if self.skipped:
@@ -56,6 +66,7 @@ class MachineUse:
 
     def record_confirmed(self, slot: int) -> None:
         """Record that the log contains the majority's digest for this slot."""
+        self._confirmed_end = max(self._confirmed_end, slot + 1)
         if self.called_slot is not None and slot >= self.called_slot:
             self.called_slot = None
 

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer
 from redpaxos.paxos.errors import InvariantViolation, MissingMachineError, NoMajorityDigestError, RestoreFailedError
+from redpaxos.paxos.releases import MISSING_MACHINE_RELEASE
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
@@ -31,7 +32,7 @@ class Restart(Struct, frozen=True):
     """The outcome of restoring a replica's state."""
 
     has_state: bool
-    # Why the snapshot was not used; empty if it was, or if none was needed.
+    # Why the snapshot was not used, or which machines the state lacks; otherwise empty.
     problem: str
 
 
@@ -188,16 +189,37 @@ class Snapshots:
             # A new executor assumes that no machine has been called, and a node may drop only uncalled machines.
             executor.use.uncalled -= _called_machines(verdict.origin, executor)
         try:
-            self._replay(executor, end_slot)
+            own_term_slot = self._replay(executor, end_slot)
         except NoMajorityDigestError:
             # A missing machine explains the difference, and is no reason to distrust the snapshot.
             executor.use.require_complete()
             raise
+        problem = self._accept_abandoned(executor, verdict, own_term_slot) if executor.use.skipped else ""
         executor.use.require_complete()
-        return Restart(has_state=True, problem=verdict.problem)
+        return Restart(has_state=True, problem=problem or verdict.problem)
 
-    def _replay(self, executor: Executor, end_slot: int) -> None:
-        """Replay the stored slots from the snapshot up to `end_slot`."""
+    def _accept_abandoned(self, executor: Executor, verdict: Verdict, own_term_slot: int) -> str:
+        """Accept the missing machines without which an older release may have led from this slot on, and name them."""
+        if verdict.origin is None:
+            # A later snapshot with the machine shows that the node still had it.
+            had_machine = own_term_slot < self._stored_slot()
+        else:
+            # No release has started without a called machine that is listed in the snapshot that it loads.
+            had_machine = not executor.use.skipped.keys().isdisjoint(verdict.origin.machines)
+        names = [] if had_machine else executor.use.accept_unchecked(own_term_slot)
+        return "; ".join(f"it lacks the state machine {name!r}, and skips its calls" for name in names)
+
+    def _stored_slot(self) -> int:
+        """Return the slot of the stored snapshot, even if it is unusable, or 0 if there is none."""
+        first_part = next(iter(self._store_reader.snapshot_file.saved()), None)
+        return 0 if first_part is None else first_part.slot
+
+    def _replay(self, executor: Executor, end_slot: int) -> int:
+        """Replay the stored slots from the snapshot up to `end_slot`.
+
+        Return the last slot with which this node began to lead under a release that ignored missing machines, or 0.
+        """
+        own_term_slot = 0
         slot = self.saved_slot
         while slot < end_slot:
             for learned in self._store_reader.learned(self._group, slot, _REPLAY_BYTES):
@@ -208,18 +230,21 @@ class Snapshots:
                 executor.sample_size()
                 batch = decode_batch(learned.value)
                 executor.digests.add_slot(learned, batch)
+                is_new_term = batch.ballot > executor.leader_ballot
                 executor.execute(learned.slot, batch, is_replay=True)
+                is_own_term = is_new_term and batch.ballot.node == self._store_reader.identity.node
+                if is_own_term and executor.release < MISSING_MACHINE_RELEASE:
+                    own_term_slot = slot
                 slot = learned.slot + 1
                 self.count_executed(slot, learned.value)
+        return own_term_slot
 
     def conversions_end(self, end_slot: int) -> int:
         """Return the slot after the last class conversion that is not in the snapshot.
 
         Return 0 if the stored log, which ends at `end_slot`, has no such conversion (redpaxos/classes/stored.py).
         """
-        first_part = next(iter(self._store_reader.snapshot_file.saved()), None)
-        snapshot_slot = 0 if first_part is None else first_part.slot
-        slot = max(snapshot_slot, self._store_reader.truncated(self._group))
+        slot = max(self._stored_slot(), self._store_reader.truncated(self._group))
         found_end = 0
         while slot < end_slot:
             for learned in self._store_reader.learned(self._group, slot, _REPLAY_BYTES):

@@ -4,6 +4,7 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import MissingMachineError
 from redpaxos.paxos.groups import LOG
@@ -13,7 +14,7 @@ from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import Origin, SnapshotWriter
-from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Operations
+from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
 from tests.helpers.node_context import FIRST, empty_store, end_cycle
 
 
@@ -48,14 +49,18 @@ class Stage:
     def restart(self, *switches):
         self.replica = Replica(LOG, self.store, {KEY_VALUE: KeyValue()} | {name: Switch() for name in switches})
 
-    def execute(self, action):
-        chosen = Chosen(self.replica.next_slot, FIRST, encode_batch(FIRST, (action,)))
+    def execute(self, action, ballot=FIRST):
+        chosen = Chosen(self.replica.next_slot, ballot, encode_batch(ballot, (action,)))
         end_cycle(self.store, self.replica, self.replica.handle("n", chosen))
 
     def call(self, machine):
         self.execute(Operations(1, self.replica.next_slot, 0, machine, (encode(Put("key", b"")),)))
 
-    def save_and_truncate(self, *, is_release_4=False):
+    def save_and_truncate(self, **options):
+        self.save(**options)
+        self.store.write([Truncated(LOG, self.replica.next_slot)], sync=True)
+
+    def save(self, *, is_release_4=False):
         parts = list(self.replica.begin_saving().save)
         while more := self.replica.snapshots.save_more().save:
             parts += more
@@ -65,7 +70,6 @@ class Stage:
             parts = [writer.next_part() for _ in parts]
         for part in parts:
             self.store.snapshot_file.save(part)
-        self.store.write([Truncated(LOG, self.replica.next_slot)], sync=True)
 
 
 def test_a_machine_that_was_never_called_can_be_removed_and_added_again():
@@ -122,3 +126,42 @@ def test_after_a_release_4_snapshot_the_state_shows_whether_a_machine_was_called
         stage.restart()
     stage.restart("switch")
     assert stage.replica.executor.unused_machines() == unused
+
+
+STEPS = {
+    "call": lambda stage: stage.call("switch"),
+    "save": Stage.save,
+    "lead": lambda stage: stage.execute(DigestRequest(), Ballot(stage.replica.next_slot, FIRST.node)),
+    "follow": lambda stage: stage.execute(DigestRequest(), Ballot(stage.replica.next_slot, "p2")),
+    "upgrade": lambda stage: stage.execute(Upgrade(9)),
+    "check": lambda stage: stage.execute(MajorityDigest(stage.replica.next_slot - 1, 1)),
+}
+
+
+def after(history):
+    stage = Stage()
+    for step in history.split():
+        STEPS[step](stage)
+    return stage
+
+
+@pytest.mark.parametrize("history", ["call lead", "call save lead", "check call lead", "call lead upgrade lead"])
+def test_a_lone_replica_that_an_older_release_may_have_run_without_a_machine_still_starts(history):
+    stage = after(history)
+    keys_digest = stage.replica.executor.key_value.digest()
+    stage.restart()
+    assert "lacks the state machine 'switch'" in stage.replica.problem
+    assert stage.replica.executor.key_value.digest() == keys_digest
+    assert stage.replica.is_unconfirmed
+    stage.save_and_truncate()
+    stage.restart()
+    assert stage.replica.executor.key_value.digest() == keys_digest
+
+
+@pytest.mark.parametrize(
+    "history",
+    ["call follow", "call lead call", "call lead save", "save call lead", "call upgrade lead", "call check lead"],
+)
+def test_a_machine_is_needed_if_the_store_shows_that_it_was_not_abandoned(history):
+    with pytest.raises(MissingMachineError, match="lacks the state machine 'switch'"):
+        after(history).restart()
