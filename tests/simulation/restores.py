@@ -145,7 +145,9 @@ class RestoreSimulation(ClientSimulation):
                     self._last_error = error
                 except RejectedError as error:
                     self._last_error = error
-                    self._is_over = "other data" in str(error) or "differs" in str(error)
+                    # A new cluster finalizes its version only with all members, and some stay down after the faults.
+                    may_finalize = self.world.now < self.plan.chaos_seconds or self._store.is_restoring
+                    self._is_over = not (may_finalize and "cluster version" in str(error))
                     if self._is_over and self._store.is_restoring:
                         self.invariants.fail(RESTORES, f"the restore has begun, and cannot finish: {error}")
             self.threads.sleep(0.05)
