@@ -12,7 +12,7 @@ from redpaxos.paxos.machines.class_port import OLD_STATE_ADVICE
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.simulation.runs.simulation import Result, Simulation
-from redpaxos.simulation.scenarios.plan import ClientPlan, Request
+from redpaxos.simulation.scenarios.plan import ClientPlan, Plan, Request
 from tests.helpers.parts import Ended
 from tests.simulation.classes.books import DICE, FirstBook, SecondBook
 from tests.simulation.classes.history import answer_to, has_raised, inconsistencies
@@ -32,10 +32,9 @@ class ClassSimulation(Simulation):
     Until the upgrade, all nodes have the first version, and callers only pay.
     """
 
-    def __init__(self, seed: int) -> None:
-        plan, deployments = draw(seed)
+    def __init__(self, plan: Plan, deployments: list[Deployment]) -> None:
         super().__init__(plan, machines=_machines(SecondBook))
-        DICE.seed(seed)
+        DICE.seed(plan.seed)
         self._is_new_cluster = all(node.release >= CHANGES_RELEASE for node in plan.nodes)
         self._had_old_state = False
         # For each node, its state machines before the latest deployment.
@@ -123,7 +122,7 @@ class ClassSimulation(Simulation):
 
 
 def run(seed: int) -> Result:
-    return ClassSimulation(seed).run()
+    return ClassSimulation(*draw(seed)).run()
 
 
 def try_some(first: int, end: int) -> Ended:

@@ -14,6 +14,8 @@ from tests.recipes.simulation import run as run_recipe
 from tests.simulation.classes.running import run as run_classes
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
+from tests.simulation.situations import SITUATIONS
+from tests.simulation.situations import run as run_situation
 from tests.verification.mutations.catalogue import classes
 from tests.verification.mutations.catalogue.all import BY_NAME
 from tests.verification.mutations.mutant import Mutant, mutated
@@ -21,6 +23,7 @@ from tests.verification.mutations.mutant import Mutant, mutated
 SEED_COUNT = 400
 RECIPE_SEED_COUNT = 100
 CLASS_SEED_COUNT = 200
+SITUATION_SEED_COUNT = 4 * len(SITUATIONS)
 STATE_COUNT = 100_000
 # A run counts as hung if one seed, or the average state of a search, takes this much CPU time.
 SEED_SECONDS = 60.0
@@ -41,7 +44,7 @@ SEARCHED = ("paxos.consensus.", "paxos.replica.replica", "paxos.replica.snapshot
 CLIENTS = ("locks.", "once.", "recipes.")
 """Only the simulation of the recipes runs these modules."""
 _OF_CLASSES = {mutant.name for mutant in classes.MUTANTS}
-"""Only the simulation of replicated classes reaches these mutants."""
+"""Only simulations with a replicated class reach these mutants."""
 
 
 class Finding(Struct, frozen=True):
@@ -96,12 +99,21 @@ ENGINES: dict[str, Callable[[int], Finding]] = {
     "search": explore,
     "recipes": partial(simulate, run=run_recipe),
     "classes": partial(simulate, run=run_classes),
+    "situations": partial(simulate, run=run_situation),
 }
-BUDGETS = {"simulation": SEED_COUNT, "search": STATE_COUNT, "recipes": RECIPE_SEED_COUNT, "classes": CLASS_SEED_COUNT}
+BUDGETS = {
+    "simulation": SEED_COUNT,
+    "search": STATE_COUNT,
+    "recipes": RECIPE_SEED_COUNT,
+    "classes": CLASS_SEED_COUNT,
+    "situations": SITUATION_SEED_COUNT,
+}
 
 
 def applies(engine: str, mutant: Mutant) -> bool:
     """Return whether the engine runs the code that contains the mutant."""
+    if engine == "situations":
+        return not mutant.module.startswith(CLIENTS)
     if engine == "classes" or mutant.name in _OF_CLASSES:
         return engine == "classes" and mutant.name in _OF_CLASSES
     if engine == "recipes" or mutant.module.startswith(CLIENTS):

@@ -19,9 +19,9 @@ One of the engines has the number and variant of a seed that catches the mutant,
 HEAD = """# Mutants
 
 Each row is a deliberate bug in one line of the real code. Its own test catches it (tests/verification/mutations).
-The last column names the engines that catch it without knowing what to look for: {found} of {total} mutants.
+The last column names the engines that catch it with their general checkers: {found} of {total} mutants.
 
-| mutant | what it breaks | in | its own test | found unaided by |
+| mutant | what it breaks | in | its own test | found by |
 |---|---|---|---|---|
 """
 PAIRS_HEAD = """

@@ -9,6 +9,8 @@ from redpaxos.simulation.runs.simulation import plan_of, run
 from tests.recipes.simulation import RECIPES
 from tests.recipes.simulation import run as run_recipe
 from tests.simulation.classes.running import run as run_classes
+from tests.simulation.situations import SITUATIONS
+from tests.simulation.situations import run as run_situation
 from tests.verification.mutations.catalogue.all import BY_NAME
 from tests.verification.mutations.engines import BUDGETS, CASES, STATE_COUNT, explore, simulate
 from tests.verification.mutations.ledger import Ledger
@@ -19,6 +21,7 @@ _RUNS = {
     "simulation": lambda number, variant: run(plan=replace(plan_of(number), seed=number + variant)),
     "recipes": lambda number, variant: run_recipe(number + variant * len(RECIPES)),
     "classes": lambda number, variant: run_classes(number + variant),
+    "situations": lambda number, variant: run_situation(number + variant * len(SITUATIONS)),
 }
 
 
