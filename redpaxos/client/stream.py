@@ -10,9 +10,11 @@ from redpaxos.errors import RejectedError
 from redpaxos.iteration import never_ends_silently
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry, Part
 from redpaxos.rpc.arguments import (
+    SENT_BYTES,
+    SIZE_LIMIT,
     WrongTypeError,
-    check_size,
     checked_id,
+    checked_limit,
     checked_number,
     checked_stream,
     to_json_batch,
@@ -128,7 +130,7 @@ class Stream(Described):
         if backwards and follow:
             raise RejectedError("follow waits for newer entries, so it cannot be combined with backwards")
         version = checked_number("from_version", from_version, lowest=1)
-        limit = checked_number("limit", limit)
+        limit = checked_limit(limit)
         self._log_reader.require_cluster(cluster_id, node, self._thread.seconds(timeout))
         reader = self._reader(node, timeout, needs_quorum=needs_quorum)
         yield from reader.stream(self._name, version, backwards=bool(backwards), limit=limit, follow=follow)
@@ -163,6 +165,7 @@ def append_of(request_id: str, values: Mapping[str, Iterable[Any]], if_versions:
             raise RejectedError(f"if_versions has stream {reprlib.repr(name)}, but values does not")
     texts: list[bytes] = []
     parts = []
+    size_bytes = 0
     for name, own_values in values.items():
         stream = checked_stream(name)
         try:
@@ -171,9 +174,11 @@ def append_of(request_id: str, values: Mapping[str, Iterable[Any]], if_versions:
         except RejectedError as error:
             raise type(error)(f"stream {stream!r}: {error}") from error
         texts += own_texts
+        size_bytes += sum(map(len, own_texts))
+        if size_bytes > SENT_BYTES:
+            raise RejectedError(f"the batch has at least {size_bytes} bytes; {SIZE_LIMIT}")
         if len(texts) > MAX_VALUE_COUNT:
             raise RejectedError(f"one call appends at most {MAX_VALUE_COUNT} values to all streams together")
-    check_size("batch", b"".join(texts))
     return Append(request_id, tuple(texts), is_batch=True, parts=tuple(parts))
 
 

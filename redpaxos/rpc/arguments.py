@@ -3,7 +3,7 @@
 import json
 import reprlib
 import secrets
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sized
 from datetime import UTC, datetime, timedelta
 from functools import wraps
 from itertools import islice
@@ -21,21 +21,22 @@ from redpaxos.paxos.published.streams import check_stream
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 from redpaxos.rpc.invalid import why_invalid
+from redpaxos.rpc.json_checks import least_bytes, refuse_object
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
-_SENT_BYTES = FRAME_BYTES // 2
+SENT_BYTES = FRAME_BYTES // 2
 """The maximum size of the content that a client sends."""
 SIZE_LIMIT = (
-    f"a value has at most {Settings().value_bytes} bytes, or up to {_SENT_BYTES} if the nodes have a higher value_bytes"
+    f"a value has at most {Settings().value_bytes} bytes, or up to {SENT_BYTES} if the nodes have a higher value_bytes"
 )
 """Describes the limit.
 
 A client does not know the nodes' settings, so it rejects only what every cluster would reject.
 """
 _LARGEST_REVISION = 2**62 - 1
-_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
+_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=refuse_object)
 
 
 class WrongTypeError(RejectedError, TypeError):
@@ -54,8 +55,10 @@ def check_type(name: str, value: object, kind: Any) -> None:
 
 def to_json(value: Any) -> bytes:
     """Encode a value as JSON, or raise RejectedError. A msgspec.Raw is treated as already encoded."""
-    if isinstance(value, str) and len(value) > _SENT_BYTES:  # Encoding would copy it twice.
-        raise RejectedError(f"the value has more than {len(value)} bytes; {SIZE_LIMIT}")
+    if isinstance(value, Raw):
+        check_size("value", value)
+    elif (size_bytes := least_bytes(value, SENT_BYTES)) > SENT_BYTES:  # Encoding would copy it twice.
+        raise RejectedError(f"the value has more than {size_bytes} bytes; {SIZE_LIMIT}")
     try:
         text = bytes(value) if isinstance(value, Raw) else _ENCODER.encode(value).encode()
         check_size("value", text)
@@ -86,7 +89,7 @@ def to_json_batch(values: Iterable[Any]) -> tuple[bytes, ...]:
         except RejectedError as error:
             raise RejectedError(f"values[{index}]: {error}") from error
         size_bytes += len(texts[-1])
-        if size_bytes > _SENT_BYTES:
+        if size_bytes > SENT_BYTES:
             raise RejectedError(f"the values have at least {size_bytes} bytes, and count as one value; {SIZE_LIMIT}")
     return tuple(texts)
 
@@ -104,6 +107,11 @@ def checked_number(name: str, number: int | None, lowest: int = 0) -> int | None
     if not lowest <= number <= _LARGEST_REVISION:
         raise RejectedError(f"{name} must be from {lowest} to {_LARGEST_REVISION}, found {reprlib.repr(number)}")
     return int(number)
+
+
+def checked_limit(limit: int | None) -> int | None:
+    """Validate and return an optional limit. One that no log can reach, such as sys.maxsize, becomes None."""
+    return None if isinstance(limit, int) and limit > _LARGEST_REVISION else checked_number("limit", limit)
 
 
 def checked_stream(name: str, argument: str = "stream") -> str:
@@ -152,9 +160,9 @@ def counts_since_from_call(read: Callable[P, T]) -> Callable[P, T]:
     return call
 
 
-def check_size(name: str, content: bytes) -> None:
+def check_size(name: str, content: Sized) -> None:
     """Raise RejectedError if the content is too large for any cluster."""
-    if len(content) > _SENT_BYTES:
+    if len(content) > SENT_BYTES:
         raise RejectedError(f"the {name} has {len(content)} bytes; {SIZE_LIMIT}")
 
 

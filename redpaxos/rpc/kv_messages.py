@@ -35,7 +35,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.traits import Traits, traits_of
 from redpaxos.paxos.published.json_text import why_not_text
-from redpaxos.rpc.arguments import WrongTypeError, check_type
+from redpaxos.rpc.arguments import SENT_BYTES, SIZE_LIMIT, WrongTypeError, check_type
 from redpaxos.rpc.invalid import why_invalid
 from redpaxos.rpc.restores import rejection
 from redpaxos.support.durations import to_seconds
@@ -59,9 +59,11 @@ def checked_key(key: str) -> str:
 
 
 def checked_value(value: object) -> bytes:
-    """Return the value as bytes, encoding text as UTF-8. Raises RejectedError if it is neither bytes nor text."""
-    if type(value) is bytes:
+    """Return the value as bytes, encoding text as UTF-8. Raises RejectedError for a wrong type or size."""
+    if type(value) is bytes and len(value) <= SENT_BYTES:
         return value
+    if isinstance(value, str | bytes | bytearray | memoryview) and len(value) > SENT_BYTES:  # Encoding would copy it.
+        raise RejectedError(f"the value has at least {len(value)} bytes; {SIZE_LIMIT}")
     try:
         encoded = value.encode() if isinstance(value, str) else value
     except UnicodeEncodeError as error:
