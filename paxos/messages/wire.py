@@ -19,6 +19,7 @@ from redpaxos.paxos.messages.decrees import DecreesMessage, ForgetDecrees, ListD
 from redpaxos.paxos.messages.leadership import LeadershipMessage
 from redpaxos.paxos.messages.log import (
     IdPosition,
+    ListStreams,
     LogStart,
     LookUpId,
     Numbering,
@@ -28,6 +29,7 @@ from redpaxos.paxos.messages.log import (
     RenewPolls,
     SelectedPage,
     SlotsPage,
+    StreamsPage,
     TrimLog,
 )
 from redpaxos.paxos.messages.membership import StoreMessage
@@ -266,16 +268,22 @@ class SubmitAppend(Struct, frozen=True, array_like=True, tag=107, gc=False):
     """Like Submit, but for one append to the log. Since release 7.
 
     If the append is DONE, its Outcome has all entries that belong to its id.
+
+    Since release 9 it may carry a *chain*: the append and its `successors`, each with the previous id in `after`. Only
+    the client can tell whether an id that is in use has the right entries. So after the first append that the leader
+    does not propose as given, it only reports repeats. The first new append after that is not done, and the rest get
+    no Outcome.
     """
 
     append: Append
     attempt: Slot
     incarnation: Slot
+    successors: tuple[Append, ...] = ()
 
     @property
-    def commands(self) -> tuple[Append]:
-        """Return the append as a one-item tuple, like `Submit.commands`."""
-        return (self.append,)
+    def commands(self) -> tuple[Append, ...]:
+        """Return all appends, like `Submit.commands`."""
+        return (self.append, *self.successors)
 
 
 class Query(Struct, frozen=True, array_like=True, tag=17, gc=False):
@@ -428,7 +436,7 @@ _CatchUp = AskChosen | ChosenPage | AskVotes | VotesPage
 _Proposals = FindLeader | LeaderInfo | Submit | SubmitAppend | Query | Outcome
 _Log = ReadLog | LogPage | ReadSlots | SlotsPage | ReadSelection | SelectedPage | TrimLog | LogStart
 _Polls = RenewPolls | PollsRenewed
-_Lookups = LookUpId | IdPosition
+_Lookups = LookUpId | IdPosition | ListStreams | StreamsPage
 _Sessions = Call | Results | CallDeclined
 _Reads = Read | Answer | ConfirmLeader | LeaderConfirmed | ReadIndex | ReadIndexReply
 _Requests = _Proposals | _Log | _Polls | _Lookups | DecreesMessage | BackupMessage | _Sessions | _Reads
@@ -463,6 +471,7 @@ CLIENT_MESSAGES = frozenset(
         TransferLeadership,
         AskReport,
         LookUpId,
+        ListStreams,
         TrimLog,
         ListDecrees,
         ForgetDecrees,

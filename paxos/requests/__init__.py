@@ -24,5 +24,6 @@ log_pages          reads the log
 selections         reads a page of one stream, or of the log with a prefix or a start time
 held_selections    keeps the long polls for such a page
 id_lookups         finds the revision of an id
+stream_listing     lists the streams
 json_reads         reads the log over the JSON channels
 """

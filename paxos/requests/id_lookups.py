@@ -4,8 +4,13 @@ A lookup reflects the slots that the node had executed when it arrived. To make 
 linearizable read to the same incarnation of the node. A published lookup waits for a quorum in json_reads.py.
 """
 
+from msgspec.structs import replace
+
 from redpaxos.paxos.effects import Effects, sending
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.hidden import IMPORT_PREFIX, RECORD_PREFIX
+from redpaxos.paxos.machines.kv.messages import Found, Get, decode_result, encode
+from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.log import IdPosition, LookUpId
 from redpaxos.paxos.storage.reader import StoreReader
 
@@ -24,9 +29,20 @@ class IdLookupHandler:
 
     handles = (LookUpId,)
 
-    def __init__(self, store_reader: StoreReader) -> None:
+    def __init__(self, store_reader: StoreReader, key_value: KeyValue | None = None) -> None:
+        self._key_value = key_value or KeyValue()
         self._store_reader = store_reader
 
     def handle(self, source: str, message: LookUpId) -> Effects:
         """Send the id's position."""
-        return sending(source, position_of(message, self._store_reader))
+        position = position_of(message, self._store_reader)
+        return sending(source, replace(position, is_producer=not position.revision and self._is_producer(message.id)))
+
+    def _is_producer(self, name: str) -> bool:
+        """Return whether a producer or an import with this id has a record, or a first batch."""
+        has_record = self._has_key(RECORD_PREFIX + name) or self._has_key(IMPORT_PREFIX + name)
+        return has_record or bool(position_of(LookUpId(0, f"{name}#1"), self._store_reader).revision)
+
+    def _has_key(self, key: str) -> bool:
+        found = decode_result(self._key_value.query(encode(Get(key))))
+        return isinstance(found, Found) and bool(found.items)

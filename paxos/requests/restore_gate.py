@@ -17,7 +17,7 @@ from redpaxos.paxos.effects import NOTHING, Announcement, Effects, Send, merge_e
 from redpaxos.paxos.groups import LOG, decides_members
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Restore, decode_command
 from redpaxos.paxos.messages.local import Following, JsonCommands, JsonRead, JsonRequest, Message, RestoreBegan
-from redpaxos.paxos.messages.log import LookUpId, ReadSelection, ReadSlots, RenewPolls, TrimLog
+from redpaxos.paxos.messages.log import ListStreams, LookUpId, ReadSelection, ReadSlots, RenewPolls, TrimLog
 from redpaxos.paxos.messages.reads import RESTORE_NOTICE, RESTORING
 from redpaxos.paxos.messages.wire import (
     Call,
@@ -133,7 +133,7 @@ def _reads_entries(message: Message) -> bool:
     """Return whether a message reads entries. A resumed restore asks where the slots end, which reveals none."""
     if isinstance(message, ReadSlots):
         return message.first_slot < END_SLOT
-    return isinstance(message, ReadLog | ReadSelection | RenewPolls | LookUpId)
+    return isinstance(message, ReadLog | ReadSelection | RenewPolls | LookUpId | ListStreams)
 
 
 def _uses_data(call: Call) -> bool:

@@ -1,14 +1,13 @@
 """Find out whether the log has an entry with an id, without proposing anything."""
 
-from msgspec import Struct
-
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.messages.log import IdStatus
 from redpaxos.rpc.arguments import checked_id
 from redpaxos.rpc.thread import ClientThread
+from redpaxos.support.extras import Extensible, extra_property, extras_of, with_extras
 
 
-class Lookup(Struct, frozen=True):
+class Lookup(Extensible, frozen=True):
     """What the log knows of an id. It is truthy only if the id is committed.
 
     >>> revision = cluster.propose("paid", id="order-7").revision
@@ -31,6 +30,18 @@ class Lookup(Struct, frozen=True):
     trimmed: bool
     first_id_revision: int
 
+    @extra_property
+    def is_producer(self) -> bool:
+        """Return whether the id is absent because it names a producer or an import, whose entries have other ids.
+
+        Producer.resume() tells how far a producer has got. This is False if the leader runs a release before 0.9.
+        """
+        return "is_producer" in extras_of(self)
+
+    def __repr__(self) -> str:
+        fields = super().__repr__()
+        return f"{fields[:-1]}, is_producer=True)" if self.is_producer else fields
+
     def __bool__(self) -> bool:
         return self.revision is not None
 
@@ -41,4 +52,5 @@ def look_up(thread: ClientThread, command_id: str, timeout: float) -> Lookup:
         raise RejectedError(f"expected the id of a proposal, found {command_id!r}")
     position = thread.run(thread.engine.reads.look_up, checked_id(command_id), timeout)
     revision = position.revision or None
-    return Lookup(command_id, position.status, revision, position.is_trimmed, position.first_id_revision)
+    found = Lookup(command_id, position.status, revision, position.is_trimmed, position.first_id_revision)
+    return with_extras(found, {"is_producer": True}) if position.is_producer else found

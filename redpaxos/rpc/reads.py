@@ -21,16 +21,18 @@ from redpaxos.paxos.machines.kv.messages import KEY_VALUE, NO_KEYS
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.log import (
     IdPosition,
+    ListStreams,
     LogStart,
     LookUpId,
     ReadSelection,
     ReadSlots,
     SelectedPage,
     SlotsPage,
+    StreamsPage,
 )
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
-from redpaxos.paxos.releases import LOOKUP_RELEASE, READER_RELEASE, ROOM_RELEASE
+from redpaxos.paxos.releases import LISTING_RELEASE, LOOKUP_RELEASE, READER_RELEASE, ROOM_RELEASE
 from redpaxos.rpc.connection import Connection, Response
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, answers, leads
@@ -318,6 +320,16 @@ class Reads:
         self.seen_revision = max(self.seen_revision, position.revision)  # Later reads have to include the entry.
         return position
 
+    async def list_streams(self, request: ListStreams, timeout: float) -> StreamsPage:
+        """Return a page of streams, which reflects every slot chosen before this call. Raises as look_up() does."""
+        deadline = self._loop.now + timeout
+        await self._leaders.require_release(LISTING_RELEASE, "listing streams", timeout)
+        attempt = partial(self._page_after_read, request)
+        page = await self._confirmed(attempt, (StreamsPage,), "", deadline - self._loop.now)
+        if not isinstance(page, StreamsPage):
+            raise self._silence("a quorum", timeout)
+        return page
+
     async def _confirmed_selection(self, question: ReadSelection, node: str, timeout: float) -> WireMessage | None:
         """Return a linearizable page, or None. Each attempt is a single request."""
         connection = self._connection
@@ -360,7 +372,7 @@ class Reads:
         return None
 
     async def _page_after_read(
-        self, question: PageRequest | LookUpId, node: str, attempt_seconds: float, deadline: float
+        self, question: PageRequest | LookUpId | ListStreams, node: str, attempt_seconds: float, deadline: float
     ) -> WireMessage | None:
         """Send one node a linearizable read, and then request the page, without retries.
 

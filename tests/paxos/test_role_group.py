@@ -41,6 +41,7 @@ from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import Demand, QueryHandler
 from redpaxos.paxos.requests.restore_gate import RestoreGate
 from redpaxos.paxos.requests.retention import Retention
+from redpaxos.paxos.requests.stream_listing import StreamLister
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.scrub.chosen_mark import ChosenMark
@@ -161,6 +162,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         QueryHandler,
         Demand,
         IdLookupHandler,
+        StreamLister,
         SnapshotSource,
         StateCheck,
         SnapshotCheck,
@@ -187,6 +189,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         QueryHandler,
         Demand,
         IdLookupHandler,
+        StreamLister,
         SnapshotSource,
         StateCheck,
         SnapshotCheck,

@@ -22,7 +22,7 @@ from redpaxos.paxos.messages.local import (
     Propose,
     StartCampaign,
 )
-from redpaxos.paxos.messages.log import LookUpId, ReadSelection, ReadSlots, RenewPolls, Selection, TrimLog
+from redpaxos.paxos.messages.log import ListStreams, LookUpId, ReadSelection, ReadSlots, RenewPolls, Selection, TrimLog
 from redpaxos.paxos.messages.reads import RESTORE_NOTICE, RESTORING, Answer, Read, ReadIndexReply
 from redpaxos.paxos.messages.wire import (
     Accept,
@@ -132,7 +132,15 @@ def test_a_request_for_another_incarnation_is_not_reported_as_declined(node):
 
 
 @pytest.mark.parametrize(
-    "message", [ReadLog(7, 1), ReadSlots(7, 0), ReadSelection(7, Selection(1)), LookUpId(7, "a"), TrimLog(7, 1, False)]
+    "message",
+    [
+        ReadLog(7, 1),
+        ReadSlots(7, 0),
+        ReadSelection(7, Selection(1)),
+        LookUpId(7, "a"),
+        ListStreams(7, ""),
+        TrimLog(7, 1, False),
+    ],
 )
 def test_reads_and_trims_wait_across_a_restart_until_the_last_step(node, message):
     node.restart()

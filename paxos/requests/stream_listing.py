@@ -1,0 +1,49 @@
+"""Lists the log's streams, one page at a time, without keeping any state for a listing.
+
+The stream index has only digests of names, so a listing scans the notes of the log. Revisions are the same on every
+node, so any replica can continue it. A page is made linearizable in the same way as a lookup (id_lookups.py).
+
+The pages report every stream that existed at the start at least once, and the client drops the duplicates:
+
+- A page leaves out a stream only if its next version lies between the page and the revision at which the scan stops.
+- The purge removes a trimmed run only if its stream has a later one. So while the scan is among trimmed entries, its
+  stop moves with the end of the log. After that the stop is fixed, so that appends cannot prolong the scan.
+"""
+
+from redpaxos.paxos.effects import Effects, sending
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.log import ListStreams, StreamsPage
+from redpaxos.paxos.notes import decode_notes
+from redpaxos.paxos.storage.reader import StoreReader
+
+# About 2,000 runs, which bounds how long a write waits behind a page.
+_NOTES_BYTES = 64 * 1024
+
+
+class StreamLister:
+    """Handles the listings of clients. Only a replica with state has this role, because any other may lack streams."""
+
+    handles = (ListStreams,)
+
+    def __init__(self, store_reader: StoreReader, page_bytes: int) -> None:
+        self._store_reader = store_reader
+        self._notes_bytes = min(page_bytes, _NOTES_BYTES)
+
+    def handle(self, source: str, message: ListStreams) -> Effects:
+        """Send the next page, which may be empty."""
+        store_reader = self._store_reader
+        start = max(message.next_revision, 1)
+        end = store_reader.learned_end(LOG)[1]
+        if start >= end or not store_reader.has_streams():
+            return sending(source, StreamsPage(message.number, (), end, end))
+        is_stop_fixed = message.next_revision >= store_reader.horizon(LOG).first_revision
+        stop = message.stop_revision if is_stop_fixed else end
+        page = store_reader.notes_from(start, self._notes_bytes)
+        runs = (run for notes in page.notes for run in decode_notes(notes).runs)
+        last_runs = {run.stream: run for run in runs if run.stream.startswith(message.prefix)}
+        streams = tuple(
+            (name, store_reader.last_version(name))
+            for name, run in last_runs.items()
+            if not 0 < store_reader.revision_of_version(name, run.last_version + 1) < stop
+        )
+        return sending(source, StreamsPage(message.number, streams, page.end_revision, stop))

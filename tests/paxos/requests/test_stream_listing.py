@@ -1,0 +1,46 @@
+"""The pages of a listing report every stream, whatever is appended or removed between them."""
+
+from redpaxos.paxos.effects import Effects
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.log import ListStreams, StreamsPage
+from redpaxos.paxos.storage.records import Horizon, Removed
+from tests.helpers.node_context import end_cycle
+from tests.paxos.requests.stream_leader import StreamLeader, to
+
+
+def leader_with(names):
+    node = StreamLeader(page_bytes=1)
+    for name in names:
+        node.write(to(name, 0))
+    return node
+
+
+def listed(node, prefix=""):
+    page = StreamsPage(7, (), 0, 0)
+    while not 0 < page.stop_revision <= page.next_revision:
+        [page] = node.receive(ListStreams(7, prefix, page.next_revision, page.stop_revision), "c")
+        yield from page.streams
+
+
+def test_a_stream_is_reported_at_its_last_run():
+    assert list(listed(leader_with(""))) == []
+    assert list(listed(leader_with("abac"))) == [("b", 1), ("a", 2), ("c", 1)]
+    assert list(listed(leader_with("abac"), "a")) == [("a", 2)]
+
+
+def test_appends_neither_hide_a_stream_nor_prolong_the_listing():
+    node = leader_with("ab")
+    streams = listed(node)
+    assert next(streams) == ("a", 1)
+    node.write(to("a", 0), to("b", 0), to("c", 0))
+    assert list(streams) == [("b", 2)]
+
+
+def test_a_stream_is_found_although_its_run_is_removed_ahead_of_the_scan():
+    node = leader_with("abc")
+    streams = listed(node)
+    assert next(streams) == ("a", 1)
+    node.write(to("b", 0))
+    removal = Removed(LOG, node.store.learned_at_revision(LOG, 2).slot, 2, 3, ())
+    end_cycle(node.store, node.roles, Effects(persist=(Horizon(LOG, first_revision=3), removal)))
+    assert dict(streams).items() >= {("b", 2), ("c", 1)}
