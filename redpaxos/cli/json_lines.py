@@ -2,15 +2,17 @@
 
 import io
 import json
-from collections.abc import Generator
+from collections.abc import Callable, Generator
 from itertools import count
-from typing import Any, BinaryIO
+from typing import Any, BinaryIO, TypeVar
 
 from msgspec import Raw
 
 from redpaxos.errors import RejectedError
 from redpaxos.rpc.arguments import SIZE_LIMIT, to_json
 from redpaxos.support.text import has_byte_order_mark, shortened
+
+T = TypeVar("T")
 
 _LINE_CHARACTERS = 16 * 1024 * 1024
 """No cluster accepts a value of this size, so a longer line is not read in full."""
@@ -37,18 +39,28 @@ class LineError(Exception):
 
 def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
     """Yield the line number and the JSON text of each non-blank line. Raises LineError."""
+    return read_lines(stream, lambda text: Raw(to_json(Raw(text))), "value", "--lines -")
+
+
+def read_lines(
+    stream: BinaryIO, parse: Callable[[bytes], T], noun: str, piped_form: str
+) -> Generator[tuple[int, T], None, None]:
+    """Yield the number of each non-blank line, and the result of `parse`, whose RejectedError becomes a LineError.
+
+    For error messages, `noun` says what a line holds, and `piped_form` how the command reads standard input.
+    """
     buffered: Any = stream if isinstance(stream, io.BufferedReader) else io.BufferedReader(stream)
     text = None
     number = 1
     is_first = True
     try:
-        text = _decoded(buffered)
+        text = _decoded(buffered, piped_form)
         for number in count(1):
             line = text.readline(_LINE_CHARACTERS)
             if not line:
                 return
             try:
-                value = _value_in(line, number)
+                value = _parsed(line, number, parse, noun)
             except LineError as error:
                 raise LineError(f"{error}{array_advice(line) if is_first else ''}") from error
             if value is not None:
@@ -66,19 +78,19 @@ def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
                 buffered.detach()
 
 
-def _decoded(stream: io.BufferedReader) -> io.TextIOWrapper:
+def _decoded(stream: io.BufferedReader, piped_form: str) -> io.TextIOWrapper:
     """Return the stream as text. Invalid characters become surrogates, so that the error can name their line."""
     head = stream.peek(4)[:4]
     for magic, command in _UNPACKERS.items():
         if head.startswith(magic):
-            raise LineError(f"the input is compressed: pipe it through {command} into --lines -, with an --id")
+            raise LineError(f"the input is compressed: pipe it through {command} into {piped_form}, with an --id")
     encoding = json.detect_encoding(head) if has_byte_order_mark(head) else "utf-8"
     errors = "surrogateescape" if encoding.startswith("utf-8") else "surrogatepass"
     return io.TextIOWrapper(stream, encoding, errors)
 
 
-def _value_in(line: str, number: int) -> Raw | None:
-    """Return the line's JSON text, or None if the line is blank."""
+def _parsed(line: str, number: int, parse: Callable[[bytes], T], noun: str) -> T | None:
+    """Return the line's parsed content, or None if the line is blank."""
     if len(line) == _LINE_CHARACTERS:
         raise LineError(f"line {number} is too long: {SIZE_LIMIT}")
     # Concatenated files have a byte order mark at the start of each part.
@@ -88,9 +100,9 @@ def _value_in(line: str, number: int) -> Raw | None:
     if "\0" in content:
         raise LineError(f"line {number} has NUL bytes, like UTF-16 without a byte order mark: save it as UTF-8")
     try:
-        return Raw(to_json(Raw(content.encode())))
+        return parse(content.encode())
     except UnicodeEncodeError as error:
         raise LineError(f"line {number} is not UTF-8: save it as UTF-8") from error
     except RejectedError as error:
         cause = str(error).removeprefix("value: ").replace("at line 1, column", "at column")
-        raise LineError(f"line {number} is not one valid value ({cause}): {shortened(content)}") from error
+        raise LineError(f"line {number} is not one valid {noun} ({cause}): {shortened(content)}") from error

@@ -1,23 +1,20 @@
 """Append the values of a JSON Lines file to the log through a producer, for `redpaxos propose --lines`."""
 
-import hashlib
-import os
-import secrets
-import sys
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import closing, contextmanager, nullcontext, suppress
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 import click
 from msgspec import Raw
 
+from redpaxos.cli.entry_lines import looks_exported
 from redpaxos.cli.exit_codes import ExitCode, exit_code_of, say
+from redpaxos.cli.imports import Totals, default_id, open_input, print_summary, progress_bar
 from redpaxos.cli.json_lines import LineError, array_advice, read_values
 from redpaxos.cli.options import Cluster
-from redpaxos.cli.output import print_result
 from redpaxos.cli.pipes import interruptible
 from redpaxos.client import Client, thread_of
 from redpaxos.client.producer import ID_CHARACTERS, Producer, has_outcome
@@ -37,16 +34,12 @@ class _Contents(NamedTuple):
     largest_bytes: int
 
 
-class _Tally:
+class _Tally(Totals):
     """Counts the committed lines, and tracks the first uncommitted one."""
 
     def __init__(self, start_revision: int, advance: Callable[[], None]) -> None:
+        super().__init__()
         self.pending: deque[tuple[int, Future[Decision]]] = deque()  # Each with its line number.
-        self.appended_count = 0
-        self.skipped_count = 0
-        self.first_revision: int | None = None
-        self.last_revision: int | None = None
-        self.last_version: int | None = None
         self._start_revision = start_revision  # Entries below it are from an earlier run.
         self._advance = advance
 
@@ -99,16 +92,12 @@ def import_lines(
     """
     if import_id is not None and len(import_id) > ID_CHARACTERS:
         raise click.BadParameter(f"with --lines it has at most {ID_CHARACTERS} characters", param_hint="--id")
-    with _open(path) as stream:
+    with open_input(path, "--lines") as stream:
         is_file = path != "-" and Path(path).is_file()
         contents = _checked_contents(stream) if is_file else None
         with cluster.connect() as client:
             start_revision = client.end_revision(needs_quorum=True, timeout=timeout)
-            if import_id is None and is_file:
-                import_id = _id_of_file(path)
-            elif import_id is None:
-                import_id = secrets.token_hex(16)
-                say(f"if this import stops, resume it with --id {import_id}")  # Print now, in case of a kill.
+            import_id = import_id or default_id(path, is_file=is_file)
             resume = f"repeat the command with --id {import_id} to resume without duplicates"
             if contents is not None:
                 _check_sizes(stream, contents, client, import_id, stream_name, timeout=timeout)
@@ -120,7 +109,7 @@ def import_lines(
                 timeout=timeout,
             )
             try:
-                with _progress_bar(contents.value_count if contents else None) as advance:
+                with progress_bar(contents.value_count if contents else None) as advance:
                     tally = _Tally(start_revision, advance)
                     _send_all(stream if is_file else interruptible(stream, tally.check), producer, tally)
             except KeyboardInterrupt:
@@ -144,18 +133,8 @@ def import_lines(
                 else:
                     say(str(error))
                 return exit_code_of(error) or ExitCode.NOT_DONE
-    _print_summary(tally, import_id, stream_name, as_json=as_json)
+    print_summary(tally, import_id, stream_name, as_json=as_json)
     return ExitCode.DONE
-
-
-@contextmanager
-def _open(path: str) -> Iterator[BinaryIO]:
-    try:
-        opened = nullcontext(sys.stdin.buffer) if path == "-" else open(path, "rb")  # noqa: SIM115 - entered below.
-    except OSError as error:
-        raise click.BadParameter(f"cannot read {path}: {error.strerror}", param_hint="--lines") from error
-    with opened as stream:
-        yield stream
 
 
 def _checked_contents(file: BinaryIO) -> _Contents:
@@ -210,43 +189,19 @@ def _advice_on(value: Raw) -> str:
     return array_advice(chr(memoryview(value)[0]))
 
 
-def _id_of_file(path: str) -> str:
-    """Return the import's id, which is based on the file's name.
-
-    An id based on the contents would change when the file is edited. The edit would then go undetected, and all lines
-    would be imported again.
-    """
-    name = Path(path).resolve().name
-    is_valid_id = name.isprintable() and len(name) <= ID_CHARACTERS
-    return name if is_valid_id else hashlib.sha256(os.fsencode(name)).hexdigest()
-
-
 def _send_all(stream: BinaryIO, producer: Producer, tally: _Tally) -> None:
     """Send the lines. An input that consists of one array is valid, but is probably not meant as one value."""
     advice = ""
     with producer, closing(read_values(stream)) as values:
         for index, (number, value) in enumerate(values):
             advice = "" if index else _advice_on(value)
+            if not index and looks_exported(value):
+                say("warning: each whole line becomes a value; to keep streams and ids, use redpaxos log import")
             tally.pending.append((number, producer.send(value)))
             tally.collect()
     tally.collect()
     if advice and tally.appended_count:
         say(f"warning: the only line is an array, which was appended as one value{advice}")
-
-
-@contextmanager
-def _progress_bar(total: int | None) -> Iterator[Callable[[], None]]:
-    """Yield a function that counts one value. On a terminal, show a temporary progress bar on standard error."""
-    if not sys.stderr.isatty():
-        yield lambda: None
-        return
-    from rich.console import Console
-    from rich.progress import BarColumn, MofNCompleteColumn, Progress, TimeRemainingColumn
-
-    columns = "importing", BarColumn(), MofNCompleteColumn(" of "), TimeRemainingColumn()
-    with Progress(*columns, console=Console(stderr=True), transient=True) as progress:
-        task = progress.add_task("", total=total)
-        yield lambda: progress.advance(task)
 
 
 def _failure(error: RedpaxosError, lines: tuple[int, int], import_id: str, where: str, resume: str) -> str:
@@ -268,23 +223,3 @@ def _failure(error: RedpaxosError, lines: tuple[int, int], import_id: str, where
         return f"the outcome from line {line} on is unknown, because {where} did not answer in time: {resume}"
     stopped = f"stopped at line {line}: {error}"
     return stopped if isinstance(error, RejectedError) else f"{stopped}; {resume}"
-
-
-def _print_summary(tally: _Tally, import_id: str, stream_name: str | None, *, as_json: bool) -> None:
-    record = {
-        "id": import_id,
-        "appended": tally.appended_count,
-        "skipped": tally.skipped_count,
-        "first_revision": tally.first_revision,
-        "last_revision": tally.last_revision,
-    }
-    text = f"appended {tally.appended_count} {'value' if tally.appended_count == 1 else 'values'}"
-    if tally.skipped_count:
-        text += f", skipped {tally.skipped_count} imported earlier with id {import_id}"
-    if tally.last_revision is not None:
-        text += f"; the last is at revision {tally.last_revision}"
-    if stream_name is not None:
-        record |= {"stream": stream_name, "last_version": tally.last_version}
-    if tally.last_version:
-        text += f", version {tally.last_version} of stream {stream_name}"
-    print_result(record, text, as_json=as_json)

@@ -9,6 +9,7 @@ The caller's side
     futures      replies, and how a caller waits for one
     handles      what the parts of a client use to send operations, queries and status requests
     arguments    validates proposed values, ids and names
+    json_checks  finds the values that cannot be sent as JSON
     json_values  decodes the values of entries
     invalid      explains why a value has the wrong type
     keywords     suggests a fix for an unknown keyword argument
@@ -26,6 +27,8 @@ The engine, which has no thread, lock or clock of its own, so that the simulator
     window       limits the bytes in flight, in both directions
     leaders      finds the leader, and transfers leadership
     commands     proposes a value for the log or for a decree
+    chains       sends many appends in one request, to be executed in order
+    import_record  remembers where an import has begun
     producer_queue  appends a producer's values in order, in batches
     producer_record  remembers how far a producer id has got
     survey       asks the nodes for their settings

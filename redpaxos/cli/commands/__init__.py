@@ -5,6 +5,7 @@ gateway/  runs a gateway for Redis clients, and hashes their passwords
 propose   `propose` and `decide`
 decree    lists and forgets decrees
 log       prints, follows and trims the log
+streams   `log streams` and `log import`
 kv        the key-value store
 lock      runs a command under a lock, and lists locks
 elect     campaigns in a leader election, or prints the leader

@@ -1,0 +1,207 @@
+"""Append entries with their streams and ids, in order and each once.
+
+Consecutive lines form a *group*, which becomes one append. A line with an id begins a group, which also has the rest of
+that line's batch. The other lines form groups that are as large as possible, and whose ids are generated from the
+import's id and the number of such lines so far. One chain of appends (rpc/chains.py) is in flight at a time.
+
+If the log already has a group's id, its entries are compared with the lines, and the next group begins after them. So a
+run resumes an earlier one, even if that one formed other groups because its input ended or paused.
+"""
+
+from collections.abc import Callable, Sequence
+from itertools import groupby
+
+from redpaxos.cli.entry_lines import EntryLine
+from redpaxos.cli.imports import Totals
+from redpaxos.errors import RejectedError
+from redpaxos.paxos.batch import trimmed_values
+from redpaxos.paxos.messages.wire import Outcome, OutcomeKind
+from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry, Part
+from redpaxos.rpc.chains import submit_chain
+from redpaxos.rpc.commands import is_same_json
+from redpaxos.rpc.import_record import ImportRecord
+from redpaxos.rpc.producer_record import has_joint_digest
+from redpaxos.rpc.thread import ClientThread
+
+_CHAIN_LINE_COUNT = 2 * MAX_VALUE_COUNT
+_CHAIN_BYTES = 512 * 1024
+
+
+class EntryImporter(Totals):
+    """One run of an import. Entries below `start_revision` count as skipped, and `advance` is called for each line."""
+
+    def __init__(
+        self,
+        thread: ClientThread,
+        record: ImportRecord,
+        import_id: str,
+        *,
+        start_revision: int,
+        limit_bytes: int,
+        timeout: float,
+        advance: Callable[[], None],
+    ) -> None:
+        super().__init__()
+        self._thread = thread
+        self._record = record
+        self._id = import_id
+        self._new_revision = start_revision  # An entry below it was in the log before its line was sent.
+        self._limit_bytes = limit_bytes
+        self._timeout = timeout
+        self._advance = advance
+        # The lines that are not known to be in the log, and their numbers.
+        self._lines: list[EntryLine] = []
+        self._numbers: list[int] = []
+        self._added_bytes = 0  # Since the last send.
+        self._generated_count = 0  # The number of confirmed lines in groups with generated ids.
+        self._awaited_count = 0  # How many lines the first group has in the log, if that is known.
+
+    def add(self, number: int, line: EntryLine) -> None:
+        """Queue a line, and send the complete groups once they fill a chain. Raises as flush() does."""
+        self._lines.append(line)
+        self._numbers.append(number)
+        self._added_bytes += len(line.value)
+        if len(self._lines) >= _CHAIN_LINE_COUNT or self._added_bytes >= _CHAIN_BYTES:
+            self.flush(keeps_last=True)
+
+    def flush(self, *, keeps_last: bool = False, is_final: bool = False) -> None:
+        """Append the queued lines. An incomplete batch waits for its other lines, unless this flush is the final one.
+
+        With `keeps_last`, any group that could still grow waits too. Raises RejectedError with the number of a line
+        that is refused, and NotDoneError or OutcomeUnknownError if the cluster does not answer.
+        """
+        self._added_bytes = 0
+        while is_final or len(self._lines) >= self._awaited_count:
+            chain = self._next_chain(keeps_last=keeps_last, is_final=is_final)
+            if not chain:
+                return
+            if not self.appended_count:
+                self._thread.run(self._record.check_ids_are_kept)
+            outcomes = self._thread.run(submit_chain, self._thread.engine, chain, self._timeout)
+            if revisions := [outcome.entries[0].revision for outcome in outcomes if outcome.entries]:
+                self._thread.run(self._record.include, min(revisions))
+            self._confirm(chain, outcomes, is_final=is_final)
+
+    def _next_chain(self, *, keeps_last: bool, is_final: bool) -> list[Append]:
+        chain: dict[str, Append] = {}
+        lines = self._lines
+        generated_count = self._generated_count
+        previous_id = ""
+        start = 0
+        size_bytes = 0
+        while start < len(lines) and size_bytes < _CHAIN_BYTES:
+            first = lines[start]
+            full_count = (first.count or 1) if first.id else MAX_VALUE_COUNT
+            group = _group_at(lines, start, full_count, self._limit_bytes) if full_count > 1 else [first]
+            start += len(group)
+            could_grow = start == len(lines) and len(group) < full_count and not is_final
+            append_id = first.id or f"{self._id}#entry-{generated_count + 1}"
+            if (could_grow and (keeps_last or first.id)) or append_id in chain:
+                break
+            values = tuple([bytes(line.value) for line in group])
+            chain[append_id] = Append(append_id, values, bool(first.count), after=previous_id, parts=_parts_of(group))
+            previous_id = append_id
+            generated_count += 0 if first.id else len(group)
+            size_bytes += sum(map(len, values))
+        return list(chain.values())
+
+    def _confirm(self, chain: list[Append], outcomes: list[Outcome], *, is_final: bool) -> None:
+        """Count and drop the leading lines that these outcomes show to be in the log."""
+        self._awaited_count = 0
+        start = 0
+        for append, outcome in zip(chain, outcomes, strict=False):
+            if outcome.kind is not OutcomeKind.DONE:
+                raise RejectedError(self._refusal(start, outcome))
+            entries = outcome.entries
+            lines = self._lines[start : start + len(entries)]
+            if len(lines) < len(entries) and not is_final:
+                self._awaited_count = len(entries)
+                break
+            if differing := _differing(lines, entries):
+                raise RejectedError(self._difference(start, differing, entries))
+            self._count(entries[0].revision, len(lines))
+            self._generated_count += 0 if lines[0].id else len(lines)
+            start += len(lines)
+            if len(entries) != len(append.values):
+                break  # The later groups begin at the wrong lines, and the leader has not proposed them.
+        del self._lines[:start], self._numbers[:start]
+
+    def _count(self, revision: int, line_count: int) -> None:
+        if revision < self._new_revision:
+            self.skipped_count += line_count
+        else:
+            self.appended_count += line_count
+            self._new_revision = revision + line_count
+        self.first_revision = self.first_revision or revision
+        self.last_revision = revision + line_count - 1
+        for _ in range(line_count):
+            self._advance()
+
+    def _refusal(self, start: int, outcome: Outcome) -> str:
+        stopped = f"stopped before line {self._numbers[start]}"
+        if outcome.kind is not OutcomeKind.CONFLICT:
+            return f"{stopped}: {outcome.reason}"
+        index = [line.stream for line in self._lines].index(outcome.stream, start)
+        return (
+            f"line {self._numbers[index]} has version {self._lines[index].version}, but the last version of stream "
+            f"{outcome.stream!r} is {outcome.last_version}; {stopped}. A line without a version gets the next one"
+        )
+
+    def _difference(self, start: int, differing: range, entries: Sequence[Entry]) -> str:
+        first = self._numbers[start + differing[0]]
+        last = self._numbers[start + differing[-1]]
+        which = f"line {first}" if first == last else f"one of the lines {first} to {last}"
+        advice = "restore the file to resume, or choose another --id for another file"
+        if self._lines[start].id:
+            advice = "ids are unique in the whole log, so correct the line or its id"
+        found = f"what the log has under id {entries[0].id!r}, at revision {entries[differing[0]].revision}"
+        return f"{which} differs from {found}: {advice}"
+
+
+def _group_at(lines: list[EntryLine], start: int, full_count: int, limit_bytes: int) -> list[EntryLine]:
+    """Return the lines from `start` on that fit into one append, and at least one."""
+    previous = lines[start]
+    streams = {previous.stream}
+    size_bytes = len(previous.value)
+    end = min(len(lines), start + full_count)
+    for index in range(start + 1, end):
+        line = lines[index]
+        size_bytes += len(line.value)
+        if line.stream == previous.stream:
+            fits = line.version == (previous.version and previous.version + 1)
+        else:
+            # In an append, each stream occurs once, and either all values have a stream or none has.
+            fits = bool(line.stream and previous.stream) and line.stream not in streams
+        if line.id or not fits or size_bytes > limit_bytes:
+            return lines[start:index]
+        streams.add(line.stream)
+        previous = line
+    return lines[start:end]
+
+
+def _parts_of(group: list[EntryLine]) -> tuple[Part, ...]:
+    parts = []
+    for stream, (first, *others) in groupby(group, lambda line: line.stream):
+        if stream:
+            parts.append(Part(stream, 1 + len(others), first.version - 1 if first.version else None))
+    return tuple(parts)
+
+
+def _differing(lines: list[EntryLine], entries: tuple[Entry, ...]) -> range | None:
+    """Return the indexes of the first lines that differ from an append's entries. Trimmed values may share a digest."""
+    is_joint = has_joint_digest(entries)
+    for index, (line, entry) in enumerate(zip(lines, entries, strict=False)):
+        has_place = (line.stream or "") == entry.stream and line.version in (None, entry.version)
+        has_id = not line.id or line.id == entry.id
+        has_value = (is_joint and index) or _is_same(bytes(line.value), entry.value)
+        if not (has_place and has_id and has_value):
+            return range(index, index + 1)
+    if is_joint and len(lines) > 1:
+        stored = trimmed_values([entry.value for entry in entries])
+        if trimmed_values([bytes(line.value) for line in lines]) != stored:
+            return range(1, len(lines))
+    return None
+
+
+def _is_same(text: bytes, stored: bytes) -> bool:
+    return is_same_json(text, stored) or trimmed_values([text]) == (stored,)
