@@ -22,6 +22,7 @@ import os
 import re
 import shlex
 import tomllib
+from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
@@ -114,26 +115,28 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
         return options
 
 
-def read_options(file: str | None = None) -> dict[str, Any]:
+def read_options(file: str | None = None, env: Mapping[str, str] | None = None) -> dict[str, Any]:
     """Return the options from the environment, falling back to `file` or the file that REDPAXOS_CONFIG names.
 
-    An empty variable counts as unset.
+    An empty variable counts as unset. `env` replaces the process's environment.
     """
-    file = file or os.environ.get(variable_of("config"))
+    env = os.environ if env is None else env
+    file = file or env.get(variable_of("config"))
     try:
         config = read_config(Path(expand_home(file))) if file else ConfigFile()
     except ConfigurationError as error:
         raise AddressError(str(error)) from error
     # Settings have no environment variables, so they always come from the file.
-    return config.options() | read_variables() | {"settings": config.settings}
+    return config.options() | read_variables(env) | {"settings": config.settings}
 
 
-def read_variables() -> dict[str, Any]:
+def read_variables(env: Mapping[str, str] | None = None) -> dict[str, Any]:
     """Return the options from environment variables, and warn once about each unknown variable."""
     warn_of_unknown_variables()
+    env = os.environ if env is None else env
     options = ConfigFile.__struct_fields__
     names = [*options, *(alias for alias, name in ALIASES.items() if name in options)]
-    found = {name: value for name in names if (value := os.environ.get(variable_of(name)))}
+    found = {name: value for name in names if (value := env.get(variable_of(name)))}
     for alias in found.keys() & ALIASES:
         if found.get(ALIASES[alias], found[alias]) != found[alias]:
             raise AddressError(str(alias_conflict(variable_of(alias), variable_of(ALIASES[alias]))))
