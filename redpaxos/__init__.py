@@ -75,10 +75,11 @@ from redpaxos.errors import (
 from redpaxos.version import __version__ as __version__
 
 if TYPE_CHECKING:
-    from collections.abc import Sequence
+    from collections.abc import Mapping, Sequence
     from os import PathLike
 
     from redpaxos.client import Client as Client
+    from redpaxos.client.listing import StreamInfo as StreamInfo
     from redpaxos.client.lookup import Lookup as Lookup
     from redpaxos.client.producer import Producer as Producer
     from redpaxos.client.stream import Stream as Stream
@@ -118,6 +119,7 @@ _LAZY = {
     "Lock": "redpaxos.locks",
     "Producer": "redpaxos.client.producer",
     "Stream": "redpaxos.client.stream",
+    "StreamInfo": "redpaxos.client.listing",
     "serve": "redpaxos.node",
 }
 
@@ -137,6 +139,7 @@ def connect(
     transport: "OwnTransport | None" = None,
     login_file: "str | PathLike[str] | None" = None,
     login_command: "str | Sequence[str] | None" = None,
+    env: "Mapping[str, str] | None" = None,
 ) -> "Client":
     """Return a client of a cluster. Close it when done, or use it in a `with`.
 
@@ -156,6 +159,7 @@ def connect(
     - `credentials_file` holds a rotating Redis password, or `credentials_command` prints one. A username may precede
       the password on its own line. `login_file` and `login_command` are aliases of these two arguments.
     - `transport` replaces Redis and `url`: a custom transport, which the client closes, or a function that opens one.
+    - `env` replaces `os.environ` as the source of the variables below. They then supply every missing argument.
 
     Unless you pass `cluster` with `url` or `transport`, the missing arguments are found as the command line finds them:
     in REDPAXOS_REDIS, REDPAXOS_CLUSTER, REDPAXOS_SECRET_FILE and the other variables, and then in the file that
@@ -190,10 +194,10 @@ def connect(
         }
     )
     names_servers = url is not None or transport is not None
-    if names_servers and cluster is not None:
+    if names_servers and cluster is not None and env is None:
         options = options_for(url, cluster, {**given, "secret": secret, "timeout": timeout, "cluster_id": cluster_id})
     else:
-        options = read_options()
+        options = read_options(env=env)
     target = Target.find(with_arguments(options, given), url, cluster, secret, timeout)
     if cluster_id is not None:
         target = target._replace(cluster_id=cluster_id)
