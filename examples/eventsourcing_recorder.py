@@ -7,7 +7,8 @@ import math
 from itertools import islice, takewhile
 
 from eventsourcing.persistence import Notification, ProcessRecorder, Subscription
-from eventsourcing_streams import StreamRecorder, to_fields
+from eventsourcing_streams import StreamRecorder
+from eventsourcing_types import library_errors, to_fields
 
 
 def to_notifications(entries, topics):
@@ -32,12 +33,14 @@ class Recorder(StreamRecorder, ProcessRecorder):
         last = self.last_entry(self.positions + application_name)
         return last.value["number"] if last else None
 
+    @library_errors()
     def select_notifications(self, start, limit, stop=None, topics=(), *, inclusive_of_start=True):
         first = max(1, (start or 0) + (0 if inclusive_of_start else 1))
         entries = self.cluster.log(first, prefix=self.prefix, limit=None if topics else limit, needs_quorum=True)
         entries = takewhile(lambda entry: stop is None or entry.revision <= stop, entries)
         return list(islice(to_notifications(entries, topics), limit))
 
+    @library_errors()
     def max_notification_id(self):
         end = self.cluster.end_revision(needs_quorum=True)
         for power in range(end.bit_length() + 1):  # Search a tail of the log that doubles each time.

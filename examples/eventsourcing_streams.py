@@ -1,24 +1,13 @@
 """The recorder of eventsourcing_module.py for aggregates: each aggregate is a stream."""
 
-from base64 import b64decode, b64encode
+import math
 from contextlib import suppress
 from itertools import islice, pairwise, takewhile
-from uuid import UUID
 
 from eventsourcing.persistence import AggregateRecorder, IntegrityError, StoredEvent
+from eventsourcing_types import library_errors, to_fields, to_value
 
 import redpaxos
-
-
-def to_value(event):
-    originator = {"id": str(event.originator_id), "is_uuid": isinstance(event.originator_id, UUID)}
-    state = b64encode(event.state).decode()
-    return {**originator, "number": event.originator_version, "topic": event.topic, "state": state}
-
-
-def to_fields(value):
-    originator_id = UUID(value["id"]) if value["is_uuid"] else value["id"]
-    return originator_id, value["number"], value["topic"], b64decode(value["state"])
 
 
 class StreamRecorder(AggregateRecorder):
@@ -31,16 +20,21 @@ class StreamRecorder(AggregateRecorder):
     def insert_events(self, stored_events, **_):
         self.record(stored_events, {})
 
+    @library_errors()
     def select_events(self, originator_id, *, gt=None, lte=None, desc=False, limit=None):
         stream = self.cluster.stream(f"{self.prefix}{originator_id}")
-        entries = stream.read(backwards=True, limit=limit if desc and lte is None else None, needs_quorum=True)
+        # To take a snapshot, save() reads up to a version after its commit. That read must outlast an outage.
+        options = {"limit": limit if desc else None} if lte is None else {"timeout": math.inf}
+        entries = stream.read(backwards=True, needs_quorum=True, **options)
         newer = takewhile(lambda entry: gt is None or entry.value["number"] > gt, entries)
         values = (entry.value for entry in newer if lte is None or entry.value["number"] <= lte)
         return [StoredEvent(*to_fields(value)) for value in islice(values if desc else reversed([*values]), limit)]
 
+    @library_errors()
     def last_entry(self, stream):
         return next(self.cluster.stream(stream).read(backwards=True, limit=1, needs_quorum=True), None)
 
+    @library_errors()
     def record(self, events, other_values):
         """Append the events, and the values of other streams, atomically. Return the revisions of the events."""
         streams = [f"{self.prefix}{event.originator_id}" for event in events]
@@ -50,7 +44,8 @@ class StreamRecorder(AggregateRecorder):
         while values:
             if_versions = {stream: self.check_order(stream, own) for stream, own in values.items()}
             with suppress(redpaxos.ConflictError):  # Another writer came first, so check again.
-                entries = self.cluster.append_to_streams(values, if_versions=if_versions)
+                # After a timeout the events might be committed, and a retry would save them twice.
+                entries = self.cluster.append_to_streams(values, if_versions=if_versions, timeout=math.inf)
                 return [entries[stream].pop(0).revision for stream in streams]
         return []
 

@@ -2,9 +2,13 @@
 
 import subprocess
 import sys
+import threading
 from importlib import import_module
 
 import pytest
+from eventsourcing.application import Application
+from eventsourcing.domain import Aggregate, event
+from eventsourcing.persistence import DataError
 from eventsourcing.tests import application, persistence
 
 import redpaxos
@@ -33,7 +37,7 @@ class OnNewCluster:
         monkeypatch.syspath_prepend(EXAMPLES)
         monkeypatch.setenv("PERSISTENCE_MODULE", "eventsourcing_module")
         with LocalCluster("memory") as nodes:
-            monkeypatch.setattr(redpaxos, "connect", lambda: nodes.connect(timeout=60))
+            monkeypatch.setattr(redpaxos, "connect", lambda env: nodes.connect(timeout=60))
             self.factory = import_module("eventsourcing_module").Factory({})
             yield
 
@@ -89,3 +93,37 @@ def test_an_application_finds_its_events_among_other_entries_of_a_real_server(re
         done = subprocess.run(command, cwd=EXAMPLES, env=environment, capture_output=True, text=True, check=False)
         assert done.stdout == "7.00 102\n", done.stderr
         assert [entry.version for entry in client.log(prefix="BankAccounts/events/")] == [1, 2]
+
+
+class Page(Aggregate):
+    text = ""
+
+    @event("Written")
+    def write(self, text):
+        self.text += text
+
+
+@pytest.mark.server
+def test_an_application_uses_its_own_env_and_no_snapshot_fails_its_save(redis_server, monkeypatch, caplog):
+    monkeypatch.syspath_prepend(EXAMPLES)
+    monkeypatch.setenv("REDPAXOS_CLUSTER", "live")
+    monkeypatch.setattr(Application, "snapshotting_intervals", {Page: 2})
+    with LocalCluster(redis_server.unix_url, members=["n1"]) as nodes:
+        env = {
+            "APPLICATION_REDPAXOS_CLUSTER": nodes.name,
+            "REDPAXOS_REDIS": redis_server.unix_url,
+            "REDPAXOS_TIMEOUT": "2s",
+        }
+        with Application(env | {"PERSISTENCE_MODULE": "eventsourcing_module"}) as wiki:
+            page = Page()
+            for _ in range(3):  # The second snapshot is too large.
+                page.write("x" * 300_000)
+                wiki.save(page)
+            nodes.cut_off("n1")
+            threading.Timer(2.5, nodes.reconnect, ["n1"]).start()
+            wiki.take_snapshot(page.id, version=1)
+            assert caplog.text.count("a snapshot was skipped") == 2
+            assert wiki.repository.get(page.id).text == page.text
+            page.write("x" * 2_000_000)
+            with pytest.raises(DataError):
+                wiki.save(page)
