@@ -4,6 +4,7 @@ import asyncio
 import copy
 import logging
 import pickle
+import sys
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from datetime import UTC, datetime, timedelta, timezone
@@ -22,6 +23,7 @@ from redpaxos import (
     RejectedError,
     TrimmedError,
 )
+from redpaxos.client import listing
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend
 from redpaxos.paxos.values import Entry
@@ -355,3 +357,49 @@ def test_a_time_and_a_stream_change_nothing_that_earlier_programs_see_of_a_decis
         assert (each.stream, each.version, each.time) == ("ann", 4, datetime.fromtimestamp(1.5, UTC))
     assert (pickled(plain).stream, plain.version, plain.time) == ("", 0, None)
     assert to_decision(msgspec.structs.replace(entry, time=2**61), mine=True).time.year == 9999
+
+
+def test_streams_are_listed_once_and_sorted_beside_appends_trims_and_a_failover(monkeypatch):
+    names = ["z", "a%", "a_", "ab", "a\0b", "a\n", "é", "\uffff", "😀", *(f"{number:0200}" for number in range(40))]
+    with LocalCluster("memory", settings={"page_bytes": 4096}) as nodes, nodes.connect(timeout=60) as client:
+        assert list(client.streams()) == []
+        for name in names:
+            client.stream(name).append(1)
+        pages = listing._pages  # noqa: SLF001
+
+        def disturbed_pages(*arguments):
+            rest = pages(*arguments)
+            yield next(rest)
+            client.append_to_streams({name: [2] for name in names})
+            client.trim(client.end_revision())
+            nodes.stop(nodes.leader())
+            yield from rest
+
+        with monkeypatch.context() as patch:
+            patch.setattr(listing, "_pages", disturbed_pages)
+            assert list(client.streams()) == [redpaxos.StreamInfo(name, 2) for name in sorted(names)]
+        assert [each.name for each in client.streams("a%")] == ["a%"]
+
+        async def list_with_asyncio():
+            env = {"REDPAXOS_CLUSTER": nodes.name, "REDPAXOS_TIMEOUT": "1m"}
+            async with redpaxos.asyncio.connect(transport=nodes.open_transport, env=env) as cluster:
+                return [each.name async for each in cluster.streams("a_")]
+
+        assert asyncio.run(list_with_asyncio()) == ["a_"]
+
+
+def test_the_largest_limit_means_all(client):
+    client.stream("a").append(1, 2)
+    client.kv.put("key", "value")
+    limit = sys.maxsize
+    reads = client.log(limit=limit), client.log(prefix="a", limit=limit), client.stream("a").read(limit=limit)
+    assert list(map(versions, reads)) == [[1, 2]] * 3
+    assert len(client.kv.ls(limit=limit).items) == 1
+
+
+@pytest.mark.parametrize("producer_id", ["orders", None])
+def test_a_lookup_recognizes_the_id_of_a_producer(client, producer_id):
+    with client.producer(id=producer_id) as producer:
+        producer.send(1)
+    assert repr(client.lookup(producer.id)).endswith("is_producer=True)")
+    assert not client.lookup("other").is_producer

@@ -4,6 +4,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from redpaxos import RejectedError
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
@@ -47,6 +48,8 @@ def test_a_new_client_restores_into_old_nodes_and_follows_through_the_upgrade(re
     ):
         cluster.start(release=releases[8])
         assert restore_backup(client, BackupFile(file), timeout=60)
+        with pytest.raises(RejectedError, match="listing streams"):
+            list(client.streams())
         options = {"follow": True, "limit": 9, "timeout": 60}
         reads = client.log(**options), client.log(prefix="a", **options), client.stream("a").read(**options)
         followed = [pool.submit(list, read) for read in reads]
@@ -57,6 +60,7 @@ def test_a_new_client_restores_into_old_nodes_and_follows_through_the_upgrade(re
         eventually(lambda: [each.cluster_release for each in read_reports(client.status())] == [RELEASE] * 3, 60)
         client.stream("a").append("last", timeout=60)
         assert [[entry.version for entry in each.result(60)] for each in followed] == [list(range(1, 10))] * 3
+        assert [(each.name, each.last_version) for each in client.streams(timeout=60)] == [("a", 9)]
 
 
 def test_an_old_client_restores_into_new_nodes_and_follows(redis_server, tmp_path, releases, backup):

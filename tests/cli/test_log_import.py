@@ -1,0 +1,130 @@
+"""`log import` appends each line once, in order, with its stream and id."""
+
+import json
+from contextlib import nullcontext
+
+import pytest
+from click.testing import CliRunner
+
+from redpaxos.cli import cli
+from redpaxos.cli.options import Cluster
+from redpaxos.client import thread_of
+from redpaxos.paxos.messages.log import IdPosition
+from redpaxos.testing import LocalCluster
+from tests.helpers.command_line import lines_of
+
+MIXED = [
+    *({"value": number} for number in range(4)),
+    {"value": None, "stream": "a", "version": 1, "id": "batch", "count": 3},
+    {"value": "é", "stream": "a", "version": 2},
+    {"value": [], "stream": "b", "version": 1},
+    {"value": 7, "id": "single"},
+    *({"value": 8, "stream": name} for name in "aabab"),
+]
+
+
+@pytest.fixture
+def client(monkeypatch, tmp_path):
+    monkeypatch.chdir(tmp_path)
+    with LocalCluster("memory", members=["n1"], settings={"value_bytes": 4096}) as nodes:
+        connected = nodes.connect(timeout=60)
+        monkeypatch.setattr(Cluster, "connect", lambda *_, **__: nullcontext(connected))
+        yield connected
+
+
+def run(command, **options):
+    return CliRunner().invoke(cli, [*command.split(), "--cluster", "demo", "--timeout", "60"], **options)
+
+
+def imported(lines, encoding="utf-8", ending="\n"):
+    with open("events", "wb") as file:
+        file.write("".join(json.dumps(line, ensure_ascii=False) + ending for line in lines).encode(encoding))
+    return run("log import events -o json")
+
+
+def counts(result):
+    assert result.exit_code == 0, result.stderr
+    [summary] = lines_of(result)
+    return summary["appended"], summary["skipped"]
+
+
+def has_exactly(client, lines):
+    return [(each.stream, each.value) for each in client.log()] == [
+        (each.get("stream", ""), each["value"]) for each in lines
+    ]
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_entries_keep_their_streams_ids_and_batches(client, encoding):
+    assert counts(imported(MIXED, encoding, "\r\n\r\n")) == (13, 0)
+    assert client.append_to_streams({"a": [None, "é"], "b": [[]]}, id="batch")["a"][0].is_repeat
+    assert client.propose(7, id="single").is_repeat
+    assert counts(run("log import - -o json", input=run("log show -o json").stdout)) == (0, 13)
+    assert has_exactly(client, MIXED)
+    assert run("log streams").stdout.split() == ["5", "a", "3", "b"]
+    assert lines_of(run("log streams --prefix b -o json")) == [{"name": "b", "last_version": 3}]
+    assert "a producer or an import" in run("log lookup events").stderr
+
+
+@pytest.mark.parametrize("step", [1, 2, 3])
+def test_an_import_resumes_after_any_line(client, step):
+    for end in range(0, len(MIXED) - step + 1, step):
+        assert counts(imported(MIXED[: end + step])) == (step, end)
+        assert has_exactly(client, MIXED[: end + step])
+
+
+def test_a_long_file_is_split_at_the_limits(client):
+    lines = [{"value": "x" * (number // 1100), "stream": "a", "version": number + 1} for number in range(4500)]
+    assert counts(imported(lines[:2500])) == (2500, 0)
+    assert counts(imported(lines)) == (2000, 2500)
+    assert has_exactly(client, lines)
+
+
+def test_trimmed_lines_are_still_compared(client):
+    imported(MIXED[:3])
+    client.trim(4)
+    assert imported([MIXED[0], {"value": "changed"}, *MIXED[2:]]).exit_code == 3
+    assert counts(imported(MIXED)) == (10, 3)
+
+
+def test_nothing_is_appended_once_imported_ids_have_expired(client, monkeypatch):
+    async def look_up(*_):
+        return IdPosition(0, 0, first_revision=2, first_id_revision=2)
+
+    imported(MIXED[:3])
+    monkeypatch.setattr(thread_of(client).engine.reads, "look_up", look_up)
+    assert (imported(MIXED).exit_code, client.end_revision()) == (5, 4)
+
+
+@pytest.mark.parametrize(
+    ("line", "code", "message", "kept_count"),
+    [
+        ({"value": 2, "stream": "a", "version": 3}, 3, "line 2 has version 3", 1),
+        ({"value": 2, "stream": "a", "version": 1}, 3, "line 2 has version 1", 1),
+        ({"value": 2, "id": "first"}, 3, "line 2 differs", 1),
+        ({"value": "x" * 5000}, 3, "line 2 has 5002 bytes", 0),
+        ({"value": 2, "streamId": "a"}, 2, "streamId", 0),
+        ({"value": 2, "version": 2}, 2, "needs a stream", 0),
+        ({"value": 2, "stream": "b", "version": 0}, 2, "begin at 1", 0),
+        ({"value": 2, "id": "x" * 5000}, 2, "line 2", 0),
+        ({"stream": "a"}, 2, "line 2", 0),
+    ],
+)
+def test_a_bad_line_stops_the_import_until_it_is_corrected(client, line, code, message, kept_count):
+    first = {"value": 1, "stream": "a", "id": "first"}
+    result = imported([first, line, {"value": 3}])
+    assert (result.exit_code, client.end_revision() - 1) == (code, kept_count)
+    assert message in result.stderr
+    assert counts(imported([first, {"value": 2}, {"value": 3}])) == (3 - kept_count, kept_count)
+
+
+def test_propose_mentions_the_command_for_an_export(client):
+    assert "log import" in run("propose --lines -", input=json.dumps(MIXED[5])).stderr
+    assert "log import" not in run("propose --lines -", input=json.dumps(MIXED[0])).stderr
+    assert [entry.value for entry in client.log()] == [MIXED[5], MIXED[0]]
+
+
+def test_a_version_may_be_written_as_a_float_or_as_text(client):
+    lines = [{"value": "1", "stream": "null", "version": version} for version in (1.0, "2")]
+    assert counts(imported(lines)) == (2, 0)
+    assert has_exactly(client, lines)
