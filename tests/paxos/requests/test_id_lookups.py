@@ -7,6 +7,9 @@ import pytest
 
 from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.machines.kv.hidden import IMPORT_PREFIX, RECORD_PREFIX
+from redpaxos.paxos.machines.kv.messages import Put, encode
+from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Chosen, Deposed, JsonRead
 from redpaxos.paxos.messages.log import IdPosition, LookUpId, Selection
 from redpaxos.paxos.published.address import is_read
@@ -91,3 +94,12 @@ def test_a_lookup_is_queued_and_parsed_as_a_read() -> None:
 def test_an_invalid_lookup_is_refused(fields: dict[str, Any], reason: str) -> None:
     with pytest.raises(MalformedError, match=reason):
         parse_request(json.dumps({"lookup": "a", "reply": "me"} | fields).encode())
+
+
+def test_a_record_or_a_first_batch_shows_that_an_id_is_a_producers():
+    keys = KeyValue()
+    for key in (f"{RECORD_PREFIX}a", f"{IMPORT_PREFIX}b"):
+        keys.execute(encode(Put(key, b"1")))
+    handler = IdLookupHandler(Leader(batch(Command("c#1", b"1"))).store, keys)
+    positions = [handler.handle("client-1", LookUpId(7, name)).send[0].message for name in ("a", "b", "c", "x" * 2000)]
+    assert [position.is_producer for position in positions] == [True, True, True, False]
