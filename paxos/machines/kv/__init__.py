@@ -8,7 +8,8 @@ quota           limits the size of the state and of the hidden records, and reje
 usage           counts keys and bytes by prefix
 items           each key's item and each session's keys; frees the memory of large deletions incrementally
 keys            the sorted index of all keys
-hidden          leaves the records of producers out of ranges, watches and prefix deletions
+hidden          leaves the records of producers and consumers out of ranges, watches and prefix deletions
+consumers       the stored state of named consumers, which retention and metrics read
 lifetimes       tracks when keys expire and how much time they have left
 history         the recent changes, and the watches on them
 dropped         summarizes the keys whose changes have been dropped from the history

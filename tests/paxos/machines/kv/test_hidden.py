@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
+from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX, RECORD_PREFIX
 from redpaxos.paxos.machines.kv.items import counted_bytes
 from redpaxos.paxos.machines.kv.messages import (
     Changes,
@@ -44,7 +44,7 @@ def keys_of(store, prefix=""):
 
 
 def test_every_range_has_the_same_items_with_and_without_records():
-    plain, mixed = store_with(OWN), store_with(OWN + RECORDS)
+    plain, mixed = store_with(OWN), store_with([*OWN, *RECORDS, CONSUMER_PREFIX + "c"])
     bounds = [None, *OWN, *RECORDS]
     for fields in product(["", "ids/", *OWN], bounds, bounds, [0, 1, 2, 9], [False, True]):
         question = Range(*fields)
@@ -69,6 +69,14 @@ def test_deleting_a_prefix_neither_removes_nor_counts_records(prefix):
     assert keys_of(store, RECORD_PREFIX) == RECORDS
     assert execute(store, Delete(RECORD_PREFIX, prefix=True)).count == len(RECORDS)
     assert keys_of(store, RECORD_PREFIX) == []
+
+
+@pytest.mark.parametrize(("release", "visible"), [(8, [CONSUMER_PREFIX + "c"]), (RELEASE, [])])
+def test_the_keys_of_consumers_are_hidden_once_the_upgrade_is_finalized(release, visible):
+    store = store_with([CONSUMER_PREFIX + "c", *RECORDS], release)
+    assert keys_of(store) == visible
+    assert [item.key for item in ask(store, Range(CONSUMER_PREFIX, "z")).items] == [CONSUMER_PREFIX + "c"]
+    assert execute(store, Delete("", prefix=True)).count == len(visible)
 
 
 def test_a_spared_ephemeral_key_still_ends_with_its_session():
