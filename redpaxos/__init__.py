@@ -28,6 +28,7 @@ The core
     support/       the lowest layer: helpers for durations, signatures, threads and text
 
 Add-ons, built on the log
+    consumers/     * named consumers, which process the log with several workers
     kv             * the key-value store
     locks/         * locks with fencing tokens, and leaders
     recipes/       * a semaphore, a read-write lock, a queue, counters, a barrier, a party
@@ -83,6 +84,7 @@ if TYPE_CHECKING:
     from redpaxos.client.lookup import Lookup as Lookup
     from redpaxos.client.producer import Producer as Producer
     from redpaxos.client.stream import Stream as Stream
+    from redpaxos.consumers import Consumer as Consumer
     from redpaxos.decisions import Decision as Decision
     from redpaxos.kv import KeyValueStore as KeyValueStore
     from redpaxos.locks import Lock as Lock
@@ -113,6 +115,7 @@ __all__ = [
 # Not in __all__: `from redpaxos import *` would replace a program's own Lock or Client.
 _LAZY = {
     "Client": "redpaxos.client",
+    "Consumer": "redpaxos.consumers",
     "Decision": "redpaxos.decisions",
     "Lookup": "redpaxos.client.lookup",
     "KeyValueStore": "redpaxos.kv",

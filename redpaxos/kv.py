@@ -7,8 +7,8 @@
 - Any number of threads may share the store, and requests that they make at the same time are sent together.
 - Keys are text of at most 1024 characters. Values are bytes; text is stored as UTF-8, and comes back as bytes.
 - Every command that changes anything gets the next revision: 1, 2, 3 and so on, over all keys.
-- Producers keep records under "ids/producer/#/". Only a range, watch or prefix deletion that begins with that prefix
-  includes them.
+- Producers keep records under "ids/producer/#/", and consumers under "ids/consumer/#/". Only a range, watch or prefix
+  deletion that begins with such a prefix includes them.
 - A write is executed only once, even if messages are lost or duplicated. It raises RejectedError if it is invalid,
   NotDoneError if it was not done, and OutcomeUnknownError if it may have been. The last two are raised within `timeout`
   seconds. A failed comparison is not an error.
@@ -235,8 +235,8 @@ class KeyValueStore(AdvisesOnNames, Described):
     def delete_prefix(self, prefix: str, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> Deleted:
         """Remove every key that begins with `prefix`, all at one revision.
 
-        The result's `count` is the number of keys removed. The records of producers stay, unless `prefix` begins with
-        "ids/producer/#/".
+        The result's `count` is the number of keys removed. The records of producers and consumers stay, unless `prefix`
+        begins with "ids/producer/#/" or "ids/consumer/#/".
         """
         return expect(self.call(Delete(checked_key(prefix), prefix=True), timeout), Deleted)
 

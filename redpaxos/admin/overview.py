@@ -31,6 +31,9 @@ _USEFUL_BOUND_SECONDS = 60.0
 _CHANGE_COUNT = 8
 _LOCK_COUNT = 2000
 _WAITER_COUNT = 5
+_PARKED_COUNT = 25
+_CONSUMER_COLUMNS = ("consumer", "prefix", "next revision", "lag", "workers", "parked")
+_PARKED_COLUMNS = ("consumer", "stream", "revision", "error")
 _LOCK_COLUMNS = ("lock", "holder", "token", "waiters", "held for")
 _NODE_COLUMNS = ("node", "state", "slots", "behind", "waiting", "sync", "disk free", "memory", "release", "Redis")
 _LOG_COLUMNS = (
@@ -119,6 +122,7 @@ class Observer:
             ],
             "tables": [_node_table(health, names), _leader_table(health.reports), locks],
             "log": log_table(health.reports),
+            **_consumer_tables(client, health, max(timeout, _READ_SECONDS)),
         }
 
     def _read(self, client: Client, timeout: float) -> tuple[dict[str, float], Table]:
@@ -251,6 +255,29 @@ def _log_row(report: Report) -> list[str]:
     checks = ["" if seconds is None else f"{_duration(seconds)} ago" for seconds in ages]
     counts = [f"{report.damaged_rows:,}", f"{report.repaired_rows:,}"]
     return [report.node, *revisions, _size(report.log_bytes), *checks, *counts]
+
+
+def _consumer_tables(client: Client, health: Health, timeout: float) -> dict[str, Table]:
+    """Return the tables `consumers` and `parked`, each only if there is something to list."""
+    if not health.healthy or not any(report.consumers for report in health.reports):
+        return {}
+    try:
+        statuses = client.consumers(timeout=timeout)
+    except RedpaxosError as error:
+        return {"consumers": _table("Consumers", f"Consumers cannot be listed: {error}", columns=(), rows=[])}
+    rows = []
+    parked = []
+    for status in statuses:
+        figures = status.next_revision, status.lag, len(status.workers), len(status.parked)
+        rows.append([status.name, status.prefix, *(f"{figure:,}" for figure in figures)])
+        parked += [[status.name, each.stream, str(each.revision), each.error] for each in status.parked]
+    note = "Lag: revisions yet to pass, ignoring parked streams. Retention waits at the lowest next revision."
+    tables = {"consumers": _table("Consumers", note, _CONSUMER_COLUMNS, rows)}
+    if parked:
+        shown = f", of which {_PARKED_COUNT} are listed" if len(parked) > _PARKED_COUNT else ""
+        note = f"{len(parked):,} parked{shown}. To resume a stream, use redpaxos consumer retry or skip."
+        tables["parked"] = _table("Parked streams", note, _PARKED_COLUMNS, parked[:_PARKED_COUNT])
+    return tables
 
 
 def _leader_table(reports: list[Report]) -> Table:

@@ -62,6 +62,7 @@ def _drawn(overview: dict[str, Any], *, is_small: bool) -> Iterator[RenderableTy
     yield _text("; ".join((time.strftime("%X"), *overview["facts"])), "dim")
     yield from (_text(warning, "yellow") for warning in overview["warnings"])
     tables = list(overview["tables"])
+    tables[1:1] = [overview[name] for name in ("consumers", "parked") if name in overview and not is_small]
     if "log" in overview and not is_small:
         tables.insert(1, overview["log"])  # Below the nodes.
     for found in tables:

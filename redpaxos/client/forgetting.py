@@ -27,14 +27,19 @@ _ATTEMPT_SECONDS = 1.0
 """The interval at which an unanswered request is resent."""
 
 
+def check_first_revision(before: int) -> None:
+    """Raise RejectedError if no log can begin at this revision."""
+    # END_SLOT is above every revision. Half of that leaves room for the entries that follow.
+    if type(before) is not int or not 1 <= before < END_SLOT // 2:
+        raise RejectedError(f"a revision must be a whole number of at least 1, found {before!r}")
+
+
 async def trim_log(engine: Engine, before: int, timeout: float, *, is_beginning: bool = False) -> int:
     """Trim the log so that it starts at revision `before`, and return its first revision.
 
     With `is_beginning`, the log must be empty, and skips ahead to that revision. A restore needs this.
     """
-    # END_SLOT is above every revision. Half of that leaves room for the entries that follow.
-    if type(before) is not int or not 1 <= before < END_SLOT // 2:
-        raise RejectedError(f"a revision must be a whole number of at least 1, found {before!r}")
+    check_first_revision(before)
     loop = engine.loop
     connection = engine.connection
     deadline = loop.now + timeout

@@ -144,8 +144,8 @@ def usage(*, prefix: str, depth: int, limit: int | None, cluster: Cluster, timeo
     Sizes are what the quota counts: the key, its value and 256 bytes. Each key is counted in one row. No values are
     transferred. Keys are counted in pages, and --timeout applies to each page.
 
-    The records of producers are shown too, although they have a limit of their own. Other commands list or delete them
-    only for the prefix ids/producer/#/.
+    The records of producers and consumers are shown too, although they have a limit of their own. Other commands list
+    or delete them only for the prefixes ids/producer/#/ and ids/consumer/#/.
 
     With -o json, prints the fields prefix, key_count and size_bytes.
 

@@ -4,7 +4,7 @@ const ROW_COUNT = 25;
 const SAMPLE_COUNT = 60;
 const STATE_TONES = { leads: "good", follows: "plain", "no answer": "bad", stalled: "bad" };
 const SERVER_TONES = { carries: "good", standby: "plain", unreachable: "bad" };
-const COUNT_TONES = { damaged: "bad", repaired: "warn" };
+const COUNT_TONES = { damaged: "bad", repaired: "warn", parked: "warn" };
 // How the values of /overview are displayed.
 const LABELS = { leads: "leader", follows: "follower", "no answer": "no response", carries: "active" };
 // The figures on a node's card, and the early warning that marks one.
@@ -81,10 +81,13 @@ function showNodes(table, nodes) {
   });
 }
 
-function showLog(table) {
-  setText(find("#log > p"), table.note);
-  fill(find("#log thead tr"), "th", table.columns, setText);
-  fill(find("#log tbody"), "tr", table.rows, (line, row) =>
+// Show a table in the section with this id, or hide the section if there is no table.
+function showTable(id, table) {
+  find(`#${id}`).hidden = !table;
+  if (!table) return;
+  setText(find(`#${id} > p`), table.note);
+  fill(find(`#${id} thead tr`), "th", table.columns, setText);
+  fill(find(`#${id} tbody`), "tr", table.rows, (line, row) =>
     fill(line, "td", row, (cell, text, place) => {
       setText(cell, text || "–");
       cell.className = text === "0" ? "" : (COUNT_TONES[table.columns[place]] ?? "");
@@ -129,7 +132,7 @@ function show(overview) {
   fill(find("#warnings"), "li", overview.warnings, setText);
   showFigures(overview);
   showNodes(nodes, overview.nodes);
-  showLog(overview.log);
+  for (const id of ["log", "consumers", "parked"]) showTable(id, overview[id]);
   showChanges(changes);
   showLocks(locks);
 }

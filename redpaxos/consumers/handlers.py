@@ -1,0 +1,83 @@
+"""Check a handler, and call it on a thread. An entry must never count as handled before its work is done."""
+
+import inspect
+from collections.abc import Callable
+from concurrent.futures import Future
+from contextlib import closing
+
+import pykka
+
+from redpaxos.consumers.worker import Worker
+from redpaxos.decisions import Decision
+from redpaxos.errors import RejectedError
+from redpaxos.paxos.values import Entry
+from redpaxos.rpc.commands import to_decision
+
+_NEEDS_ASYNCIO = "the handler must be awaited: use redpaxos.asyncio"
+_IS_GENERATOR = "the handler is a generator, so calling it would not run its code"
+
+
+class UnusableHandlerError(RejectedError):
+    """The handler cannot handle any entry."""
+
+
+FATAL_ERRORS = (pykka.ActorDeadError, UnusableHandlerError)
+"""These are not the fault of an entry, so they end the run and park nothing."""
+
+
+def check_handler(handler: object) -> None:
+    """Raise RejectedError unless calling the handler does the work and reports the outcome."""
+    if getattr(handler, "__func__", None) in (pykka.ActorRef.tell, pykka.CallableProxy.defer):
+        raise RejectedError("the handler must report its outcome: pass the actor's ask, or a method of its proxy")
+    if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+        raise RejectedError(_IS_GENERATOR)
+    if not callable(handler):
+        raise RejectedError(f"the handler must be a function, found {type(handler).__name__}")
+
+
+def waiter_of(result: object) -> Callable[[], object] | None:
+    """Return the function that blocks for a handler's result, if that result is the future of an actor or a pool."""
+    if isinstance(result, pykka.Future):
+        return result.get
+    if isinstance(result, Future):
+        return result.result
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise UnusableHandlerError(_IS_GENERATOR)
+    return None
+
+
+def blocking_call(handler: Callable[[Decision], object]) -> Callable[[Entry], None]:
+    """Return a function that calls the handler and waits for its outcome. Raises RejectedError for a wrong handler."""
+    check_handler(handler)
+    if inspect.iscoroutinefunction(handler):
+        raise RejectedError(_NEEDS_ASYNCIO)
+
+    def call(entry: Entry) -> None:
+        result = handler(to_decision(entry, mine=False))
+        if result is None:
+            return
+        while (wait := waiter_of(result)) is not None:
+            result = wait()
+        if inspect.iscoroutine(result):
+            result.close()
+        if inspect.isawaitable(result):
+            raise UnusableHandlerError(_NEEDS_ASYNCIO)
+
+    return call
+
+
+def drive(worker: Worker, call: Callable[[Entry], None]) -> None:
+    """Run a worker on this thread."""
+    try:
+        while worker.prepare():
+            for entry in worker.ready():
+                try:
+                    call(entry)
+                except FATAL_ERRORS:
+                    raise
+                except Exception as error:
+                    worker.fail(error)
+                    break
+    finally:
+        with closing(worker):
+            worker.leave()

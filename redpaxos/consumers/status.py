@@ -1,0 +1,79 @@
+"""Describe consumers, and check a trim against them."""
+
+from operator import attrgetter
+
+from msgspec import Struct
+
+from redpaxos.errors import RejectedError
+from redpaxos.kv import KeyValueStore
+from redpaxos.paxos.machines.kv.consumers import StoredConsumer, consumers_in
+from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
+from redpaxos.rpc.futures import TimeBudget
+from redpaxos.rpc.log_reader import LogReader
+
+
+class ParkedStream(Struct, frozen=True):
+    """A stream that waits at a failed entry. `error` has the exception's type and message, cut to 200 characters.
+
+    To give up on all such entries::
+
+        for parked in consumer.status().parked:
+            consumer.skip(parked.revision)
+    """
+
+    stream: str
+    revision: int
+    error: str
+
+
+class ConsumerStatus(Struct, frozen=True):
+    """What a consumer's workers have committed.
+
+    - `next_revision` is the oldest revision that it still needs, including those of parked streams.
+    - `lag` is the number of revisions that it has yet to pass, ignoring parked streams. That includes the entries of
+      other prefixes, which an idle worker passes within 10 seconds.
+    - `workers` has HOST:PID for each worker, and `parked` is ordered by revision.
+
+    >>> cluster.consumer("audit").run(print, follow=False)
+    >>> [(status.name, status.lag) for status in cluster.consumers()]
+    [('audit', 0)]
+    """
+
+    name: str
+    prefix: str
+    next_revision: int
+    lag: int
+    workers: list[str]
+    parked: list[ParkedStream]
+
+
+def status_of(stored: StoredConsumer, end_revision: int) -> ConsumerStatus:
+    """Return a consumer's status in a log with this end."""
+    record = stored.record
+    parked = [ParkedStream(stream, each.position, each.error) for stream, each in record.parked.items()]
+    parked.sort(key=attrgetter("revision"))
+    workers = list(stored.workers.values())
+    return ConsumerStatus(stored.name, record.prefix, record.next_revision, record.lag(end_revision), workers, parked)
+
+
+def all_statuses(store: KeyValueStore, log_reader: LogReader, timeout: float) -> list[ConsumerStatus]:
+    """Return the status of each consumer, sorted by name."""
+    budget = TimeBudget(timeout)
+    consumers = _read_all(store, timeout)
+    end = log_reader.end_revision(node="", needs_quorum=True, timeout=budget.left)
+    return [status_of(stored, end) for stored in consumers]
+
+
+def check_trim(store: KeyValueStore, before: int, timeout: float) -> None:
+    """Raise RejectedError if a consumer needs an entry below this revision."""
+    try:
+        consumers = _read_all(store, timeout)
+    except RejectedError:
+        return  # Nodes without a key-value store have no consumers.
+    if names := [stored.name for stored in consumers if stored.record.next_revision < before]:
+        problem = f"these consumers need entries before revision {before}: {', '.join(names)}"
+        raise RejectedError(f"{problem}; let them catch up, delete them, or force the trim")
+
+
+def _read_all(store: KeyValueStore, timeout: float) -> list[StoredConsumer]:
+    return sorted(consumers_in(store.items(CONSUMER_PREFIX, timeout=timeout)), key=attrgetter("name"))
