@@ -130,6 +130,7 @@ ENGINES = (
         10,
         "tests.verification.nemesis.published",
     ),
+    _in_parts("consumers", "entries for a consumer under kills and freezes", 100_000, "tests.consumers.faults"),
     _in_parts("power", "power failures of whole clusters of real processes", 8, "tests.verification.power"),
     _nemesis("crowd", 10_000),
     # A shorter run may have too few samples to judge memory growth.
@@ -197,6 +198,7 @@ FULL_COUNTS = {
     "network": 6,
     "kills": 200,
     "published": 100,
+    "consumers": 1_000_000,
     "power": 120,
     "crowd": 120_000,
     "soak": 10,

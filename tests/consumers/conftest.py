@@ -1,0 +1,36 @@
+from contextlib import closing
+
+import pytest
+
+from redpaxos.consumers import failures, feed, membership
+from redpaxos.testing import LocalCluster
+from tests.consumers.workers import Workers
+
+
+@pytest.fixture(autouse=True)
+def _short_pauses(monkeypatch):
+    monkeypatch.setattr(failures, "FIRST_PAUSE_SECONDS", 0.01)
+    monkeypatch.setattr(membership, "_COMMIT_SECONDS", 0.1)
+    monkeypatch.setattr(feed, "_IDLE_SECONDS", 1.0)
+
+
+@pytest.fixture
+def settings():
+    return {}
+
+
+@pytest.fixture
+def nodes(settings):
+    with LocalCluster("memory", members=["n1"], settings=settings) as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def client(nodes):
+    return nodes.connect(timeout=60)
+
+
+@pytest.fixture
+def workers(client):
+    with closing(Workers(client)) as workers:
+        yield workers

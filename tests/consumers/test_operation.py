@@ -1,0 +1,91 @@
+"""Retention, quotas, backups, the status page, and what a consumer costs."""
+
+import pytest
+
+from redpaxos import RejectedError, TrimmedError
+from redpaxos.admin.backup.file import BackupFile
+from redpaxos.admin.backup.restore import restore_backup
+from redpaxos.admin.backup.source import take_backup
+from redpaxos.admin.overview import Observer
+from redpaxos.consumers.feed import Feed
+from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
+from redpaxos.paxos.machines.kv.messages import SetQuota
+from redpaxos.testing import LocalCluster
+from tests.consumers.workers import failing
+
+
+@pytest.mark.parametrize("settings", [{"retention_entries": 1}, {"retention_bytes": 1}, {"retention_days": 1e-6}])
+def test_retention_waits_for_a_parked_stream_and_the_overview_says_so(workers, client):
+    workers.drain()
+    for _ in range(3):
+        workers.append(5)
+    workers.drain(failing(4), attempts=1)
+    workers.until(lambda _: client.first_revision() > 1)
+    assert client.first_revision() == 4
+    overview = Observer("test").overview(client)
+    assert any("waits for these consumers: billing" in warning for warning in overview["warnings"])
+    assert overview["consumers"]["rows"] == [["billing", "", "4", "0", "0", "1"]]
+    assert overview["parked"]["rows"] == [["billing", "order/3", "4", "ValueError: declined"]]
+
+
+def test_only_a_forced_trim_overtakes_a_consumer(workers, client):
+    workers.drain()
+    workers.append(5)
+    with pytest.raises(RejectedError, match="billing"):
+        client.trim(3)
+    client.trim(3, force=True)
+    with pytest.raises(TrimmedError):
+        workers.drain()
+    workers.billing.delete()
+    workers.drain()
+    assert len(workers.calls) == 3
+
+
+def test_a_worker_passes_a_long_run_of_other_entries(workers, client):
+    workers.start(prefix="order/")
+    workers.until(lambda status: status.workers)
+    for _ in range(5):
+        client.stream("other").append(*range(1000))
+    workers.check()
+    workers.append(2)
+    workers.check()
+    with pytest.raises(RejectedError, match="has the prefix"):
+        workers.drain(prefix="other")
+
+
+def test_at_the_record_limit_only_creation_is_refused(workers, client, monkeypatch):
+    monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
+    workers.drain()
+    client.kv.call(SetQuota(1), 60)
+    with pytest.raises(RejectedError, match="quota"):
+        client.consumer("new").run(print, follow=False)
+    workers.append(5, 2)
+    workers.drain(failing(3), attempts=1)
+    workers.billing.retry()
+    workers.drain()
+    workers.check()
+    workers.billing.delete()
+
+
+def test_a_backup_of_a_running_consumer_resumes(workers, nodes, client, tmp_path):
+    workers.append(3, 2)
+    workers.start(failing(3), attempts=1)
+    workers.until(lambda status: not status.lag)
+    take_backup(client, nodes.name, tmp_path / "backup")
+    with LocalCluster("memory", members=["n1"]) as restored, (tmp_path / "backup").open("rb") as file:
+        other, seen = restored.connect(), []
+        restore_backup(other, BackupFile(file))
+        assert other.consumer("billing").retry() == 1
+        other.consumer("billing").run(seen.append, follow=False)
+    assert [entry.revision for entry in seen] == [3, 4]
+
+
+@pytest.mark.parametrize("thousands", [1, 10])
+def test_buffered_entries_and_stored_bytes_do_not_grow_with_the_streams(client, monkeypatch, thousands):
+    fetch, buffered = Feed.fetch, []
+    monkeypatch.setattr(Feed, "fetch", lambda feed, *rest: fetch(feed, *rest) or buffered.append(len(feed.entries)))
+    for batch in range(thousands):
+        client.append_to_streams({f"{batch}/{number}": [0] for number in range(1000)})
+    client.consumer("billing").run(lambda entry: None, follow=False)
+    assert max(buffered) <= 1000
+    assert sum(len(item.value) for item in client.kv.items(CONSUMER_PREFIX)) < 600

@@ -1,0 +1,81 @@
+"""A failing entry holds up only its own stream."""
+
+import pytest
+
+from redpaxos import RejectedError
+from redpaxos.consumers import ParkedStream, failures, shares
+from redpaxos.paxos.machines.kv.consumers import CLAIMS
+from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
+from tests.consumers.workers import failing
+
+
+def test_a_retried_stream_continues_in_order_and_no_other_repeats(workers):
+    workers.append(100, 3)
+    workers.drain(failing(5), attempts=2)
+    assert workers.status().parked == [ParkedStream("order/1", 5, "ValueError: declined")]
+    assert workers.billing.retry() == 1
+    workers.status()
+    workers.drain()
+    workers.check()
+
+
+def test_a_running_worker_obeys_retry_and_skip_for_entries_without_a_stream(workers, client):
+    client.propose_many(list("abc"))
+    tried = []
+    workers.start(lambda entry: tried.append(entry.value) or failing(2)(entry), attempts=2)
+    workers.until(lambda status: status.parked)
+    assert (workers.billing.retry("other"), workers.billing.retry("")) == (0, 1)
+    workers.until(lambda status: status.parked)
+    for refused in (lambda: workers.billing.skip(3), workers.billing.delete):
+        with pytest.raises(RejectedError):
+            refused()
+    workers.billing.skip(2)
+    workers.until(lambda status: status.next_revision == 4)
+    assert "".join(tried) == "abbbbc"
+
+
+def test_an_entry_that_ends_its_workers_is_parked(workers, client):
+    workers.append(10, 2)
+
+    def die(entry):
+        if entry.revision == 7:
+            client.kv.delete_prefix(f"{CONSUMER_PREFIX}billing{CLAIMS}")
+            raise SystemExit
+
+    for _ in range(3):
+        with pytest.raises(SystemExit):
+            workers.drain(die, attempts=2)
+    workers.drain(die, attempts=2)
+    assert [parked.revision for parked in workers.status().parked] == [7]
+    workers.billing.retry()
+    workers.drain(attempts=2)
+    workers.check(loss_count=1)
+
+
+def test_beyond_the_limit_a_worker_keeps_retrying(workers, monkeypatch, caplog):
+    monkeypatch.setattr(shares, "STRAGGLER_COUNT", 2)
+    workers.append(3)
+    workers.start(failing(1, 2, 3), attempts=1)
+    workers.until(lambda _: "attempt 3 failed for stream 'order/2'" in caplog.text)
+    assert len(workers.status().parked) == 2
+
+
+def test_a_stop_ends_a_pause_and_parks_nothing(workers, monkeypatch, caplog):
+    monkeypatch.setattr(failures, "FIRST_PAUSE_SECONDS", 3600)
+    workers.append(3)
+    worker = workers.start(failing(2))
+    workers.until(lambda _: "attempt 1 failed" in caplog.text)
+    workers.stop(worker)
+    workers.drain()
+    workers.check()
+
+
+def test_an_error_is_cut_and_stays_text(workers, client, caplog):
+    def fail(entry):
+        raise ValueError("\x1b[2J\ud800" * 100)
+
+    client.stream("\x1b[2J").append(0)
+    workers.drain(fail, attempts=1)
+    assert len(workers.status().parked[0].error) == 200
+    assert "has parked" in caplog.text
+    assert "\x1b" not in caplog.text
