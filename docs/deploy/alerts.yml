@@ -76,6 +76,16 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} cannot reach Redis at {{ $labels.server }}."}
+      - alert: RedpaxosConsumerLagging
+        expr: min by (job, consumer) (redpaxos_consumer_lag) > 10000 or min by (job, consumer) (redpaxos_consumer_lag > 0 and redpaxos_consumer_workers == 0)
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "Consumer {{ $labels.consumer }} is {{ $value }} revisions behind. Check its workers, or delete it."}
+      - alert: RedpaxosConsumerParked
+        expr: max by (job, consumer) (redpaxos_consumer_parked_streams) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "Consumer {{ $labels.consumer }} has parked streams. See `redpaxos consumer ls`, then retry or skip them."}
       - alert: RedpaxosEarlyWarning
         expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|store_damaged"} == 1
         for: 10m

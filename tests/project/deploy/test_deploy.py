@@ -161,6 +161,9 @@ def test_prometheus_accepts_the_alerts_and_the_queries_of_the_dashboard(tmp_path
         ({"complete_copies": 2, "needed_copies": 2, "deleted_slots": 9, "release": 8}, []),
         ({"complete_copies": 1, "needed_copies": 2, "deleted_slots": 9, "release": 8}, ["CopiesFew"]),
         ({"complete_copies": 1, "needed_copies": 2, "deleted_slots": 0, "release": 8}, ["VotesKept"]),
+        ({"consumer_lag": 9, "consumer_workers": 1, "consumer_parked_streams": 1}, ["ConsumerParked"]),
+        ({"consumer_lag": 10001, "consumer_workers": 1}, ["ConsumerLagging"]),
+        ({"consumer_lag": 9, "consumer_workers": 0}, ["ConsumerLagging"]),
     ],
     ids=[
         "well",
@@ -178,6 +181,9 @@ def test_prometheus_accepts_the_alerts_and_the_queries_of_the_dashboard(tmp_path
         "enough copies",
         "few copies",
         "votes kept",
+        "consumer parked",
+        "consumer slow",
+        "consumer stopped",
     ],
 )
 def test_the_alerts_fire_for_the_problems_that_the_health_check_reports(tmp_path, third, alerts):

@@ -1,4 +1,4 @@
-"""The manual's account, consumer and single writer stay correct through a paused writer and a killed leader."""
+"""The manual's account and single writer stay correct through a paused writer and a killed leader."""
 
 import sys
 from concurrent.futures import ThreadPoolExecutor
@@ -84,28 +84,6 @@ def test_the_schedules_break_both_recipes_without_their_condition():
     assert any(late_values(cluster) for cluster, _ in every_schedule(lambda copy: write(copy, condition)))
 
 
-def deposit_twice(cluster):
-    for name in ("ann", "bob"):
-        assert recipe("Account")(cluster, name).change(100, name)
-
-
-def consume(copy, without=""):
-    with suppress(redpaxos.ConflictError):
-        recipe("write_receipts", copy.pause, without)(copy.cluster)
-
-
-def receipts(cluster):
-    return [entry.value for entry in cluster.stream("receipts").read()]
-
-
-def test_two_consumers_write_each_receipt_once_wherever_they_pause():
-    for cluster, _ in every_schedule(consume, prepare=deposit_twice):
-        assert receipts(cluster) == ["account/ann: 100", "account/bob: 100"]
-    condition = "if_versions={position.name: version},"
-    unconditional = every_schedule(lambda copy: consume(copy, condition), prepare=deposit_twice)
-    assert any(len(receipts(cluster)) > 2 for cluster, _ in unconditional)
-
-
 class Processes:
     """Three nodes that run as processes."""
 
@@ -182,14 +160,18 @@ def test_a_writer_outlasts_a_killed_leader_and_its_predecessor_stays_fenced(node
 
 
 def test_the_database_recipe_refuses_to_resume_on_another_cluster(monkeypatch):
-    setup, keyword, loop = block_with("recipes.md", "UPDATE progress").partition("with redpaxos.connect")
-    names = {}
+    setup, keyword, loop = block_with("consumers.md", "INTO progress").partition("url = ")
+    names, connect = {}, redpaxos.connect
     exec(setup, names)
-    with closing(names["books"]), LocalCluster("memory") as first, LocalCluster("memory") as second:
-        second.connect().propose_many([{"sold": "lamp"}] * 5)
-        monkeypatch.setattr(redpaxos, "connect", lambda *_, **__: first.connect())
+
+    def run_on(nodes, timeout):
+        options = {"transport": nodes.open_transport, "cluster": nodes.name, "timeout": timeout}
+        monkeypatch.setattr(redpaxos, "connect", lambda _, **given: connect(**given | options))
         exec(keyword + loop, names)
-        monkeypatch.setattr(redpaxos, "connect", lambda *_, **__: second.connect())
+
+    with closing(names["books"]), LocalCluster("memory") as first, LocalCluster("memory") as second:
+        second.connect().stream("order/1").append(*["lamp"] * 5)
+        run_on(first, 60)
         with pytest.raises(redpaxos.OtherClusterError):
-            exec(keyword + loop, names)
+            run_on(second, 3)
         assert names["books"].execute("SELECT * FROM sales").fetchall() == [("chair",), ("table",)]

@@ -96,12 +96,19 @@ def final_rows(database, source, table):
         yield tuple(value for (value,) in database.rows(f"SELECT * FROM {table}"))
 
 
+def projection():
+    """Return the manual's projection. Each copy gets every entry, as a frozen worker and its successor can."""
+    source = block_with("consumers.md", "INTO progress")
+    assert 'consumer("sales")' in source
+    return source.replace('consumer("sales")', "consumer(cluster.name)")
+
+
 def test_two_copies_apply_each_entry_of_the_log_once(database):
-    assert set(final_rows(database, block_with("recipes.md", "UPDATE progress"), "sales")) == {("chair", "table")}
+    assert set(final_rows(database, projection(), "sales")) == {("chair", "table")}
 
 
 def test_an_unconditional_update_of_the_revision_applies_an_entry_twice(database):
-    source = block_with("recipes.md", "UPDATE progress").replace(" WHERE revision < :revision", "")
+    source = projection().replace(" WHERE progress.revision < excluded.revision", "")
     assert any(rows.count("chair") == 2 for rows in final_rows(database, source, "sales"))
 
 
