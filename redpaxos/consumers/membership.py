@@ -106,7 +106,10 @@ class Membership:
         """Yield entries until prepare() is needed again. An entry counts as handled once the next one is requested."""
         entries = self._feed.entries
         sure_until = self._claim.sure_until()
-        while entries and not stopped.outcomes and (now := monotonic()) < sure_until:
+        while entries and not stopped.outcomes:
+            now = monotonic()
+            if now >= sure_until:
+                return
             self.call = entries[0], now
             yield entries[0]
             entries.popleft()
@@ -126,6 +129,8 @@ class Membership:
     def leave(self) -> None:
         """Commit the finished calls, and release all shards. Raises ClaimEndedError."""
         self.call = None
+        if self._stored is not None and not self._feed.share.shards:
+            return
         while not self._commit(is_leaving=True):
             pass
 
@@ -193,7 +198,8 @@ class Membership:
         has_parked = not is_leaving and self._park_if_hopeless(record)
         self._end_recording(record)
         self._seek_start(record)
-        rebalance(record, token, [] if is_leaving else list(stored.workers))
+        is_done = is_leaving or record.position >= job.end_revision
+        rebalance(record, token, [] if is_done else list(stored.workers))
 
         # The progress of a new feed can be lower than the old feed's, so the record must absorb the old progress.
         # Writing the record also invalidates any write whose outcome is unknown.

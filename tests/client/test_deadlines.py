@@ -125,7 +125,7 @@ def test_a_trim_is_unknown_only_if_it_was_sent(client, monkeypatch, is_sent, err
 
     script(monkeypatch, answer)
     with pytest.raises(error):
-        client.trim(5, timeout=0.3)
+        client.trim(5, force=True, timeout=0.3)
 
 
 def test_status_asks_again_until_a_node_answers_and_reports_come_once(node, client, monkeypatch):

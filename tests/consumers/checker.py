@@ -20,6 +20,7 @@ def problems_of(last_versions, calls, positions, freezes=(), loss_count=0):
     frozen: only its call at that time may overlap others. Each lost worker may repeat 1,000 entries.
     """
     problems = {}
+    frozen = {_current_call(calls, *freeze) for freeze in freezes}
     by_stream = defaultdict(list)
     for call in sorted(calls):
         by_stream[call.stream].append(call)
@@ -32,7 +33,7 @@ def problems_of(last_versions, calls, positions, freezes=(), loss_count=0):
             if call.version > highest + 1:
                 problems.setdefault("order", call)
             highest = max(highest, call.version)
-        awake = [call for call in own if not _was_frozen(call, freezes)]
+        awake = [call for call in own if call not in frozen]
         for earlier, later in pairwise(awake):
             if later.began < earlier.ended:
                 problems.setdefault("overlap", (earlier, later))
@@ -45,8 +46,9 @@ def problems_of(last_versions, calls, positions, freezes=(), loss_count=0):
     return problems
 
 
-def _was_frozen(call, freezes):
-    return any(worker == call.worker and call.began <= time <= call.ended for worker, time in freezes)
+def _current_call(calls, worker, time):
+    """A worker may freeze after it has checked its lease, and before the handler reads the clock."""
+    return min((call for call in calls if call.worker == worker and call.ended >= time), default=None)
 
 
 def check(*history, **faults):

@@ -36,7 +36,7 @@ def work(url, path):
     def handle(entry):
         began = time.monotonic()
         if entry.revision % 10 == 0:
-            time.sleep(0.003)
+            time.sleep(0.01)
         ledger.write(f"{began} {time.monotonic()} {os.getpid()} {entry.stream} {entry.version}\n")
 
     with open(path, "a", buffering=1) as ledger, redpaxos.connect(url, cluster="test", timeout=math.inf) as client:
@@ -117,7 +117,7 @@ class Run:
 
 
 def part(seed, entry_count):
-    batch_count = math.ceil(entry_count / len(FAULTS) / 1000)
+    batch_count = max(5, math.ceil(entry_count / len(FAULTS) / 1000))  # A smaller backlog is gone before its fault.
     last_version = 5 * batch_count * len(FAULTS)
     with ExitStack() as held:
         run = Run(held, seed)
@@ -126,6 +126,7 @@ def part(seed, entry_count):
                 run.await_workers(run.workers)
                 for _ in range(batch_count):
                     run.client.append_to_streams({stream: [0] * 5 for stream in STREAMS})
+                time.sleep(run.chance.random() / 2)
                 run.chance.shuffle(run.workers)
                 getattr(run, fault)()
             run.await_workers(run.workers)
@@ -135,6 +136,8 @@ def part(seed, entry_count):
         calls = run.calls()
     # Four faults lose one worker, and the four outages may each lose all three.
     problems = problems_of(dict.fromkeys(STREAMS, last_version), calls, run.positions, run.freezes, loss_count=16)
+    if len(calls) == last_version * len(STREAMS):
+        problems["setup"] = "nothing was repeated, so no fault has hit a busy worker"
     text = f"{len(calls):,} calls for {last_version * len(STREAMS):,} entries under {len(FAULTS)} faults"
     return Ended(f"{text}: {problems or 'no violation'}", is_wrong=bool(problems))
 

@@ -17,7 +17,7 @@ MUTANTS = (
     ),
     Mutant(
         "a consumer continues a stream behind its parked entry",
-        "Feed.__init__",
+        "redpaxos.consumers.feed:Feed.__init__",
         "dict.fromkeys(self.share.parked, math.inf)",
         "{stream: each.position + 1 for stream, each in record.parked.items()}",
         "a stream is handled in order",
