@@ -22,8 +22,9 @@ def test_a_stop_inside_a_page_loses_and_repeats_nothing(workers, client):
     workers.check()
 
 
-def test_a_joining_worker_waits_for_the_running_call(workers):
-    workers.append(1, 3)
+@pytest.mark.parametrize("stream", ["a", "123456789"], ids=["kept", "moved"])
+def test_a_joining_worker_waits_for_the_running_call(workers, client, stream):
+    workers.last_versions[stream] = len(client.stream(stream).append(1, 2, 3))
     calling, overlapped = Event(), Event()
     workers.start(lambda entry: calling.is_set() or calling.set() or overlapped.wait(1.5))
     assert calling.wait(60)

@@ -30,7 +30,7 @@ MUTANTS = (
         "shard.owner not in tokens",
         "shard.owner not in tokens or shard.owner < token",
         "calls for one stream do not overlap",
-        SHARING + "test_a_joining_worker_waits_for_the_running_call",
+        SHARING + "test_a_joining_worker_waits_for_the_running_call[kept]",
         "violation of overlap",
     ),
     Mutant(
