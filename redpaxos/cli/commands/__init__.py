@@ -3,6 +3,7 @@
 node      runs a node
 gateway/  runs a gateway for Redis clients, and hashes their passwords
 propose   `propose` and `decide`
+consumer  runs a command for each entry of the log, and manages named consumers
 decree    lists and forgets decrees
 log       prints, follows and trims the log
 streams   `log streams` and `log import`
