@@ -9,6 +9,7 @@ from functools import wraps
 from itertools import islice
 from typing import Any, ParamSpec, TypeVar
 
+import msgspec
 from msgspec import Raw
 
 from redpaxos.decisions import EPOCH, MILLISECOND
@@ -21,7 +22,7 @@ from redpaxos.paxos.published.streams import check_stream
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 from redpaxos.rpc.invalid import why_invalid
-from redpaxos.rpc.json_checks import least_bytes, refuse_object
+from redpaxos.rpc.json_checks import measure, refuse_object
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -35,6 +36,7 @@ SIZE_LIMIT = (
 
 A client does not know the nodes' settings, so it rejects only what every cluster would reject.
 """
+_SHORT_BYTES = 200  # An encoder's output of this size is neither too large nor nested too deeply.
 _LARGEST_REVISION = 2**62 - 1
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=refuse_object)
 
@@ -55,14 +57,14 @@ def check_type(name: str, value: object, kind: Any) -> None:
 
 def to_json(value: Any) -> bytes:
     """Encode a value as JSON, or raise RejectedError. A msgspec.Raw is treated as already encoded."""
-    if isinstance(value, Raw):
-        check_size("value", value)
-    elif (size_bytes := least_bytes(value, SENT_BYTES)) > SENT_BYTES:  # Encoding would copy it twice.
-        raise RejectedError(f"the value has more than {size_bytes} bytes; {SIZE_LIMIT}")
     try:
-        text = bytes(value) if isinstance(value, Raw) else _ENCODER.encode(value).encode()
-        check_size("value", text)
-        check_json(text)
+        if isinstance(value, Raw):
+            check_size("value", value)
+            return check_json(bytes(value))
+        text = _encoded(value)
+        if len(text) > _SHORT_BYTES:
+            check_size("value", text)
+            check_json(text)
     except MalformedError as error:
         raise RejectedError(str(error)) from error
     except UnicodeEncodeError as error:
@@ -70,6 +72,19 @@ def to_json(value: Any) -> bytes:
     except (TypeError, ValueError, RecursionError) as error:
         raise RejectedError(f"the value is not JSON: {error}") from error
     return text
+
+
+def _encoded(value: Any) -> bytes:
+    """Encode a value unless it is far too large. For a plain value, msgspec saves more time than measuring takes."""
+    size_bytes, is_plain = measure(value, SENT_BYTES)
+    if size_bytes > SENT_BYTES:
+        raise RejectedError(f"the value has more than {size_bytes} bytes; {SIZE_LIMIT}")
+    if is_plain:
+        try:
+            return msgspec.json.encode(value)
+        except (TypeError, ValueError):
+            pass  # The standard library's error is the one to report.
+    return _ENCODER.encode(value).encode()
 
 
 def to_json_batch(values: Iterable[Any]) -> tuple[bytes, ...]:

@@ -1,5 +1,6 @@
 """Find the values that cannot be sent as JSON: those that are far too large, and objects of other types."""
 
+from collections.abc import Iterable
 from dataclasses import is_dataclass
 from typing import Any, NoReturn
 
@@ -15,8 +16,9 @@ _CONVERSIONS = {
     "frozenset": "sorted()",
     "bytes": "its decode(), or with Base64",
 }
-_SCALARS = frozenset((int, float, bool, type(None)))
-_CONTAINERS = (dict, list, tuple)
+# Python writes the floats of this range without an exponent.
+_LOWEST_PLAIN_FLOAT = 1e-4
+_END_PLAIN_FLOAT = 1e16
 
 
 def refuse_object(value: object) -> NoReturn:
@@ -30,26 +32,50 @@ def refuse_object(value: object) -> NoReturn:
     raise TypeError(problem)
 
 
-def least_bytes(value: Any, limit_bytes: int) -> int:
-    """Return a lower bound of the value's size as JSON, without copying it. Counting stops above the limit."""
-    if isinstance(value, str):
-        return len(value)
+def measure(value: Any, limit_bytes: int) -> tuple[int, bool]:
+    """Return a lower bound of the value's size as JSON, and whether it is plain. Counting stops above the limit.
+
+    A value is *plain* if msgspec encodes it exactly as the standard library does. Nothing is copied.
+    """
+    unusual: set[type] = set()
     try:
-        return _container_bytes(value, limit_bytes) if isinstance(value, _CONTAINERS) else 0
+        return _items_bytes((value,), limit_bytes, unusual), not unusual
     except RecursionError:
-        return 0  # The encoder tells a cycle from deep nesting.
+        return 0, False  # The encoder tells a cycle from deep nesting.
 
 
-def _container_bytes(container: Any, limit_bytes: int) -> int:
-    size_bytes = 2 * len(container)  # Each item has at least one character and a separator.
-    for items in (container, container.values()) if isinstance(container, dict) else (container,):
-        for item in items:
+def _items_bytes(items: Iterable[Any], limit_bytes: int, unusual: set[type]) -> int:
+    """Return a lower bound of the items' size, and add the types of those that are not plain to `unusual`."""
+    size_bytes = 0
+    for item in items:
+        kind = type(item)
+        if kind is str:
+            size_bytes += len(item)
+        elif kind is float:
+            if item and not _LOWEST_PLAIN_FLOAT <= abs(item) < _END_PLAIN_FLOAT:
+                unusual.add(kind)
+        elif kind is not int and kind is not bool and item is not None:
+            size_bytes += _object_bytes(item, limit_bytes - size_bytes, unusual)
             if size_bytes > limit_bytes:
-                return size_bytes
-            if type(item) in _SCALARS:
-                continue
-            if isinstance(item, str):
-                size_bytes += len(item)
-            elif isinstance(item, _CONTAINERS):
-                size_bytes += _container_bytes(item, limit_bytes - size_bytes)
+                break
     return size_bytes
+
+
+def _object_bytes(value: Any, limit_bytes: int, unusual: set[type]) -> int:
+    kind = type(value)
+    items = value
+    if kind is not dict and kind is not list and kind is not tuple:
+        unusual.add(kind)
+        if not issubclass(kind, (dict, list, tuple)):
+            return len(value) if issubclass(kind, str) else 0
+        # A subclass may produce its items only once, so count those that its base class stores.
+        kind = next(base for base in (dict, list, tuple) if issubclass(kind, base))
+        items = kind.__iter__(value)
+    size_bytes = 2 * len(value)  # Each item has at least one character and a separator.
+    if size_bytes > limit_bytes:
+        return size_bytes
+    if kind is dict:
+        for key in items:
+            size_bytes += len(key) if type(key) is str else _object_bytes(key, limit_bytes, unusual)
+        items = dict.values(value)
+    return size_bytes + _items_bytes(items, limit_bytes - size_bytes, unusual)

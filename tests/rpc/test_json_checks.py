@@ -1,9 +1,12 @@
 """Values that cannot be sent are refused cheaply, and with advice."""
 
+import json
 import tracemalloc
+from collections import OrderedDict
 from dataclasses import make_dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
+from http import HTTPMethod, HTTPStatus
 from uuid import UUID
 
 import pytest
@@ -36,6 +39,7 @@ def test_a_common_object_is_refused_with_advice(value, advice):
         (to_json, lambda: {"a": [("x" * SIZE,)]}),
         (to_json, lambda: {"x" * SIZE: 1}),
         (to_json, lambda: ["x" * 10_000] * 10_000),
+        (to_json, lambda: OrderedDict(a="x" * SIZE)),
         (to_json, lambda: Raw(b"1" * SIZE)),
         (checked_value, lambda: "x" * SIZE),
         (checked_value, lambda: bytes(SIZE)),
@@ -57,3 +61,32 @@ def test_a_cycle_is_named():
     value += [value, value]
     with pytest.raises(RejectedError, match="Circular"):
         to_json(value)
+
+
+def test_measuring_does_not_consume_a_lazy_list():
+    items = iter([1, 2])
+
+    class Lazy(list):
+        def __iter__(self):
+            return items
+
+    assert to_json({"items": Lazy([None])}) == b'{"items":[1,2]}'
+
+
+def test_the_text_is_that_of_the_standard_library():
+    floats = [digits * 10.0**power for digits in (1, -1 / 3, 0.0, -0.0) for power in range(-20, 25)]
+    text = "".join(map(chr, [*range(300), 0x2028, 0x1F600]))
+    reordered = OrderedDict(a=1, b=2)
+    reordered.move_to_end("a")
+    others = [-(10**40), (True, None, {}), {None: 1, 1e20: 2, False: 3}, HTTPStatus.OK, HTTPMethod.GET]
+    for value in [*floats, text, {text: [text]}, reordered, *others]:
+        assert to_json(value) == json.dumps(value, ensure_ascii=False, separators=(",", ":")).encode()
+
+
+@pytest.mark.parametrize(
+    "item",
+    [float("nan"), {(1,): 1}, float("inf"), "\ud800", {UUID(int=1): 1}, [10**5000], json.loads("[" * 100 + "]" * 100)],
+)
+def test_what_a_reader_could_not_parse_is_refused(item):
+    with pytest.raises(RejectedError):
+        to_json([item])
