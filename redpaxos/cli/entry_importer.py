@@ -12,6 +12,7 @@ from collections.abc import Callable, Sequence
 from itertools import groupby
 
 from redpaxos.cli.entry_lines import EntryLine
+from redpaxos.cli.exit_codes import say
 from redpaxos.cli.imports import Totals
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.batch import trimmed_values
@@ -44,7 +45,9 @@ class EntryImporter(Totals):
         super().__init__()
         self._thread = thread
         self._record = record
-        self._id = import_id
+        self._generated_prefix = f"{import_id}#entry-"
+        self._start_revision = start_revision
+        self._is_in_order = True
         self._new_revision = start_revision  # An entry below it was in the log before its line was sent.
         self._limit_bytes = limit_bytes
         self._timeout = timeout
@@ -58,6 +61,9 @@ class EntryImporter(Totals):
 
     def add(self, number: int, line: EntryLine) -> None:
         """Queue a line, and send the complete groups once they fill a chain. Raises as flush() does."""
+        if line.id and line.id.startswith(self._generated_prefix):
+            # An import of the same name generated this id, and this one may generate it for another line.
+            line.id = None
         self._lines.append(line)
         self._numbers.append(number)
         self._added_bytes += len(line.value)
@@ -95,7 +101,7 @@ class EntryImporter(Totals):
             group = _group_at(lines, start, full_count, self._limit_bytes) if full_count > 1 else [first]
             start += len(group)
             could_grow = start == len(lines) and len(group) < full_count and not is_final
-            append_id = first.id or f"{self._id}#entry-{generated_count + 1}"
+            append_id = first.id or f"{self._generated_prefix}{generated_count + 1}"
             if (could_grow and (keeps_last or first.id)) or append_id in chain:
                 break
             values = tuple([bytes(line.value) for line in group])
@@ -119,12 +125,19 @@ class EntryImporter(Totals):
                 break
             if differing := _differing(lines, entries):
                 raise RejectedError(self._difference(start, differing, entries))
+            self._check_order(self._numbers[start], entries[0].revision)
             self._count(entries[0].revision, len(lines))
             self._generated_count += 0 if lines[0].id else len(lines)
             start += len(lines)
             if len(entries) != len(append.values):
                 break  # The later groups begin at the wrong lines, and the leader has not proposed them.
         del self._lines[:start], self._numbers[:start]
+
+    def _check_order(self, number: int, revision: int) -> None:
+        """Warn of the first line that was in the log before this run, although an earlier line was not."""
+        if self._is_in_order and self.appended_count and revision < self._start_revision:
+            self._is_in_order = False
+            say(f"warning: line {number} was already in the log, so the new lines above it come after it there")
 
     def _count(self, revision: int, line_count: int) -> None:
         if revision < self._new_revision:

@@ -128,3 +128,21 @@ def test_a_version_may_be_written_as_a_float_or_as_text(client):
     lines = [{"value": "1", "stream": "null", "version": version} for version in (1.0, "2")]
     assert counts(imported(lines)) == (2, 0)
     assert has_exactly(client, lines)
+
+
+@pytest.mark.parametrize("other_value", ["tick", "tock"])
+@pytest.mark.parametrize("step", [1, -1])
+def test_ids_from_an_import_of_the_same_name_into_another_cluster_hide_no_line(client, other_value, step):
+    lines = [{"value": "tick", "id": "events#entry-1"}, {"value": other_value}][::step]
+    assert counts(imported(lines)) == (2, 0)
+    assert counts(imported(lines)) == (0, 2)
+    assert has_exactly(client, lines)
+
+
+def test_a_line_inserted_before_imported_ones_is_reported_as_out_of_order(client):
+    first, second, third = ({"value": name, "id": name} for name in "abc")
+    assert not imported([second, third, second]).stderr
+    result = imported([first, second, third])
+    assert counts(result) == (1, 2)
+    assert result.stderr.count("warning") == 1
+    assert "line 2 was already in the log" in result.stderr
