@@ -22,7 +22,7 @@ from redpaxos.paxos.published.streams import check_stream
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 from redpaxos.rpc.invalid import why_invalid
-from redpaxos.rpc.json_checks import measure, refuse_object
+from redpaxos.rpc.json_checks import refuse_object
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -37,6 +37,9 @@ SIZE_LIMIT = (
 A client does not know the nodes' settings, so it rejects only what every cluster would reject.
 """
 _SHORT_BYTES = 200  # An encoder's output of this size is neither too large nor nested too deeply.
+# Python writes the floats of this range without an exponent.
+_LOWEST_PLAIN_FLOAT = 1e-4
+_END_PLAIN_FLOAT = 1e16
 _LARGEST_REVISION = 2**62 - 1
 _ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=refuse_object)
 
@@ -76,7 +79,7 @@ def to_json(value: Any) -> bytes:
 
 def _encoded(value: Any) -> bytes:
     """Encode a value unless it is far too large. For a plain value, msgspec saves more time than measuring takes."""
-    size_bytes, is_plain = measure(value, SENT_BYTES)
+    size_bytes, is_plain = _measure(value, SENT_BYTES)
     if size_bytes > SENT_BYTES:
         raise RejectedError(f"the value has more than {size_bytes} bytes; {SIZE_LIMIT}")
     if is_plain:
@@ -85,6 +88,55 @@ def _encoded(value: Any) -> bytes:
         except (TypeError, ValueError):
             pass  # The standard library's error is the one to report.
     return _ENCODER.encode(value).encode()
+
+
+def _measure(value: Any, limit_bytes: int) -> tuple[int, bool]:
+    """Return a lower bound of the value's size as JSON, and whether it is plain. Counting stops above the limit.
+
+    A value is *plain* if msgspec encodes it exactly as the standard library does. Nothing is copied.
+    """
+    unusual: set[type] = set()
+    try:
+        return _items_bytes((value,), limit_bytes, unusual), not unusual
+    except RecursionError:
+        return 0, False  # The encoder tells a cycle from deep nesting.
+
+
+def _items_bytes(items: Iterable[Any], limit_bytes: int, unusual: set[type]) -> int:
+    """Return a lower bound of the items' size, and add the types of those that are not plain to `unusual`."""
+    size_bytes = 0
+    for item in items:
+        kind = type(item)
+        if kind is str:
+            size_bytes += len(item)
+        elif kind is float:
+            if item and not _LOWEST_PLAIN_FLOAT <= abs(item) < _END_PLAIN_FLOAT:
+                unusual.add(kind)
+        elif kind is not int and kind is not bool and item is not None:
+            size_bytes += _object_bytes(item, limit_bytes - size_bytes, unusual)
+            if size_bytes > limit_bytes:
+                break
+    return size_bytes
+
+
+def _object_bytes(value: Any, limit_bytes: int, unusual: set[type]) -> int:
+    kind = type(value)
+    items = value
+    if kind is not dict and kind is not list and kind is not tuple:
+        unusual.add(kind)
+        if not issubclass(kind, (dict, list, tuple)):
+            return len(value) if issubclass(kind, str) else 0
+        # A subclass may produce its items only once, so count those that its base class stores.
+        kind = next(base for base in (dict, list, tuple) if issubclass(kind, base))
+        items = kind.__iter__(value)
+    size_bytes = 2 * len(value)  # Each item has at least one character and a separator.
+    if size_bytes > limit_bytes:
+        return size_bytes
+    if kind is dict:
+        for key in items:
+            size_bytes += len(key) if type(key) is str else _object_bytes(key, limit_bytes, unusual)
+        items = dict.values(value)
+    return size_bytes + _items_bytes(items, limit_bytes - size_bytes, unusual)
 
 
 def to_json_batch(values: Iterable[Any]) -> tuple[bytes, ...]:
