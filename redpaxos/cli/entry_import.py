@@ -2,6 +2,7 @@
 
 from collections.abc import Generator
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -56,7 +57,10 @@ def import_entries(path: str, import_id: str | None, cluster: Cluster, timeout: 
                     timeout=timeout,
                     advance=advance,
                 )
-                _send_all(stream if is_file else interruptible(stream, importer.flush), importer, limit_bytes)
+                # Groups must not end where a pipe pauses. An append from an interrupted run may still be chosen, and
+                # it could then follow a shorter group with its predecessor's id.
+                send_complete = partial(importer.flush, keeps_last=True)
+                _send_all(stream if is_file else interruptible(stream, send_complete), importer, limit_bytes)
         except KeyboardInterrupt:
             say(f"interrupted: {resume}")
             raise

@@ -5,7 +5,7 @@ that line's batch. The other lines form groups that are as large as possible, an
 import's id and the number of such lines so far. One chain of appends (rpc/chains.py) is in flight at a time.
 
 If the log already has a group's id, its entries are compared with the lines, and the next group begins after them. So a
-run resumes an earlier one, even if that one formed other groups because its input ended or paused.
+run resumes an earlier one, even if that one formed other groups because its input ended.
 """
 
 from collections.abc import Callable, Sequence

@@ -1,5 +1,6 @@
 """`log import` appends each line once, in order, with its stream and id."""
 
+import io
 import json
 from contextlib import nullcontext
 
@@ -71,6 +72,25 @@ def test_an_import_resumes_after_any_line(client, step):
     for end in range(0, len(MIXED) - step + 1, step):
         assert counts(imported(MIXED[: end + step])) == (step, end)
         assert has_exactly(client, MIXED[: end + step])
+
+
+def test_the_pauses_of_a_pipe_do_not_change_the_appends(client, monkeypatch):
+    class Pausing(io.RawIOBase):
+        def __init__(self, stream, on_pause):
+            self.stream, self.on_pause = stream, on_pause
+
+        def readable(self):
+            return True
+
+        def readinto(self, buffer):
+            self.on_pause()
+            line = self.stream.readline()
+            buffer[: len(line)] = line
+            return len(line)
+
+    monkeypatch.setattr("redpaxos.cli.entry_import.interruptible", lambda *given: io.BufferedReader(Pausing(*given)))
+    assert counts(run("log import - -o json", input='{"value": 1}\n' * 3)) == (3, 0)
+    assert [entry.count for entry in client.log()] == [3, 0, 0]
 
 
 def test_a_long_file_is_split_at_the_limits(client):

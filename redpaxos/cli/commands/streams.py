@@ -41,7 +41,7 @@ def import_(*, file: str, import_id: str | None, cluster: Cluster, timeout: floa
 
     Each line of FILE is a JSON object with value, and optionally stream, version and id, as `log show -o json` prints
     it. Use - for standard input. The entries keep their order, but get new revisions and times. An entry without an id
-    may get one. A field that `log show` does not print is an error.
+    may get one. A field that `log show` does not print is an error. From a pipe, the last lines may wait for more input.
 
     \b
     Example:
@@ -51,7 +51,7 @@ def import_(*, file: str, import_id: str | None, cluster: Cluster, timeout: floa
     Repeat the command to resume: it skips the lines that are already imported. It exits with 3 if one of them has
     changed, or if a version does not follow its stream's last one. The cluster remembers an import for at least
     duplicate_window_days (default 30) after its last run. If imported entries are trimmed and their IDs have expired,
-    nothing is appended, and the command exits with 5.
+    nothing is appended, and the command exits with 5. A line whose id you have changed counts as a new line.
 
     An invalid line exits with 2, and one above the nodes' size limit with 3. In a file, both are found before anything
     is appended. With -o json, prints id, appended, skipped, first_revision and last_revision.
