@@ -1,6 +1,5 @@
 """Validate the values, ids and names that users propose."""
 
-import json
 import reprlib
 import secrets
 from collections.abc import Callable, Iterable, Mapping, Sized
@@ -22,7 +21,7 @@ from redpaxos.paxos.published.streams import check_stream
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 from redpaxos.rpc.invalid import why_invalid
-from redpaxos.rpc.json_checks import refuse_object
+from redpaxos.rpc.json_checks import AdvisingEncoder
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -41,7 +40,7 @@ _SHORT_BYTES = 200  # An encoder's output of this size is neither too large nor 
 _LOWEST_PLAIN_FLOAT = 1e-4
 _END_PLAIN_FLOAT = 1e16
 _LARGEST_REVISION = 2**62 - 1
-_ENCODER = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"), default=refuse_object)
+_ENCODER = AdvisingEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 
 
 class WrongTypeError(RejectedError, TypeError):
@@ -98,8 +97,9 @@ def _measure(value: Any, limit_bytes: int) -> tuple[int, bool]:
     unusual: set[type] = set()
     try:
         return _items_bytes((value,), limit_bytes, unusual), not unusual
-    except RecursionError:
-        return 0, False  # The encoder tells a cycle from deep nesting.
+    except RuntimeError:
+        # The standard encoder tells a cycle from deep nesting, and copes with a dict that another thread is changing.
+        return 0, False
 
 
 def _items_bytes(items: Iterable[Any], limit_bytes: int, unusual: set[type]) -> int:
@@ -192,12 +192,20 @@ def checked_stream(name: str, argument: str = "stream") -> str:
         raise RejectedError(str(error)) from error
 
 
+class _Ago(timedelta):
+    """A `since` whose start is fixed. It stays a timedelta, because a subclass or a mock of the client may get it."""
+
+    start_milliseconds: int | None = None  # A copy has none.
+
+
 def checked_since(since: datetime | timedelta) -> int:
     """Return an aware datetime, or the time that was this long ago, in Unix milliseconds.
 
     It is rounded down like the time of an entry, because an entry of the same millisecond may have been appended later.
     Only a whole millisecond plus one microsecond is rounded up: that is how a caller asks for what follows an entry.
     """
+    if isinstance(since, _Ago) and since.start_milliseconds is not None:
+        return since.start_milliseconds
     if isinstance(since, timedelta):
         if since < timedelta(0):
             raise RejectedError(f"since is how long ago the read starts, and cannot be negative, found {since}")
@@ -219,9 +227,10 @@ def counts_since_from_call(read: Callable[P, T]) -> Callable[P, T]:
     def call(*args: P.args, **kwargs: P.kwargs) -> T:
         since = kwargs.get("since")
         # The iteration rejects a negative timedelta.
-        if isinstance(since, timedelta) and since >= timedelta(0):
-            elapsed = datetime.now(UTC) - EPOCH - since
-            kwargs["since"] = EPOCH + max(0, elapsed // MILLISECOND) * MILLISECOND
+        if isinstance(since, timedelta) and not isinstance(since, _Ago) and since >= timedelta(0):
+            ago = _Ago(since.days, since.seconds, since.microseconds)
+            ago.start_milliseconds = max(0, (datetime.now(UTC) - EPOCH - since) // MILLISECOND)
+            kwargs["since"] = ago
         return read(*args, **kwargs)
 
     return call

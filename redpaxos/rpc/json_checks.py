@@ -1,7 +1,8 @@
 """Refuse the objects that cannot be sent as JSON, with advice."""
 
+import json
 from dataclasses import is_dataclass
-from typing import NoReturn
+from typing import Any
 
 # By the name of the class, so that a client need not import these modules.
 _CONVERSIONS = {
@@ -17,12 +18,21 @@ _CONVERSIONS = {
 }
 
 
-def refuse_object(value: object) -> NoReturn:
-    """Raise the encoder's TypeError for an object that is not JSON, with advice if its type is a common one."""
-    problem = f"Object of type {type(value).__name__} is not JSON serializable"
+class AdvisingEncoder(json.JSONEncoder):
+    """The standard encoder, with advice in its errors."""
+
+    def default(self, o: Any) -> Any:
+        try:
+            return super().default(o)  # A program may have replaced this method, to encode further types.
+        except TypeError as error:
+            raise TypeError(_with_advice(str(error), o)) from None
+
+
+def _with_advice(problem: str, value: object) -> str:
+    """Return the encoder's message for an object that is not JSON, with advice if its type is a common one."""
     if is_dataclass(value):
-        raise TypeError(f"{problem}: convert it with dataclasses.asdict()")
+        return f"{problem}: convert it with dataclasses.asdict()"
     for kind in type(value).__mro__:
         if conversion := _CONVERSIONS.get(kind.__name__):
-            raise TypeError(f"{problem}: convert it with {conversion}")
-    raise TypeError(problem)
+            return f"{problem}: convert it with {conversion}"
+    return problem
