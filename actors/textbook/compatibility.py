@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Self, TypeVar, cast
 
 import pykka
-from pykka.messages import _ActorStop
+from pykka.messages import ProxyCall, _ActorStop
 
 from redpaxos.actors.textbook.arguments import NoAcceptorsError, node_for
 from redpaxos.actors.textbook.reference import MemberRef
@@ -30,6 +30,7 @@ OMITTED: Any = object()
 _NODE_KEYWORDS = frozenset(("network", "name", "acceptors", "data_dir", "settings"))
 _POSITIONAL_COUNT = 3  # The network, the name and the acceptors.
 _NETWORK_NAMES = ("network", "net")
+_PYKKA_START = getattr(pykka.Actor.start, "__func__", None)
 
 _REFERENCE_METHODS = ("ask", "tell", "proxy", "is_alive")
 # These special methods belong to the member object itself, or already work through a reference.
@@ -39,16 +40,16 @@ _NOT_FORWARDED = re.compile(r"__(init|del|enter|exit|getattr|getattribute|setatt
 # ---- constructors ----------------------------------------------------------------------------------------------------
 
 
-def construct(kind: type[A], base: type[A], args: tuple[Any, ...], kwargs: dict[str, Any], undo: ExitStack) -> A:
-    """Return `kind(*args, **kwargs)`, unless this subclass of `base` takes `(node, network)`.
+def start(kind: type[A], base: type[A], args: tuple[Any, ...], kwargs: dict[str, Any], undo: ExitStack) -> Any:
+    """Start an actor with these arguments, or with `(node, network)` if this subclass of `base` takes those.
 
     Its signature and the arguments usually show which it takes. Otherwise, its call of super() does.
     """
     if kind.__init__ is base.__init__:
-        return kind(*args, **kwargs)
+        return _launch(kind, base, args, kwargs)
     if not takes_node(kind.__init__, args, kwargs):
         try:
-            return kind(*args, **kwargs)
+            return _launch(kind, base, args, kwargs)
         except NoAcceptorsError:
             if not _can_take_node(kind.__init__, args, kwargs):
                 raise
@@ -57,7 +58,19 @@ def construct(kind: type[A], base: type[A], args: tuple[Any, ...], kwargs: dict[
     runtime = network.make_runtime(node)
     undo.callback(runtime.close)
     runtime.start()
-    return kind(node, network, **kwargs)
+    return _launch(kind, base, (node, network), kwargs)
+
+
+def _launch(kind: Any, base: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+    """Do the work of Pykka's start() without reading `actor_ref`, unless another base class extends that method."""
+    inherited = super(base, kind).start
+    if getattr(inherited, "__func__", None) is not _PYKKA_START:
+        return inherited(*args, **kwargs)
+    actor = kind(*args, **kwargs)
+    reference = actor._paxos_reference  # noqa: SLF001
+    pykka.ActorRegistry.register(reference)
+    actor._start_actor_loop()  # noqa: SLF001
+    return reference
 
 
 def given_or_new_node(kind: type, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, Network]:
@@ -161,6 +174,12 @@ class _StandIn(MemberRef[A]):
         @property
         def __class__(self) -> type:
             return self.actor_class
+
+        def ask(self, message: Any, **options: Any) -> Any:
+            """Send a stop request as a call, so that stop() returns False if the actor ends before it gets to it."""
+            if isinstance(message, _ActorStop):
+                message = ProxyCall(attr_path=("_end_actor",), args=(), kwargs={})
+            return super().ask(message, **options)
 
     def __eq__(self, other: object) -> bool:
         actor = vars(other).get("_member") if issubclass(type(other), MemberRef) else other

@@ -98,15 +98,13 @@ class Member(compatibility.CompatibleActor):
         with ExitStack() as undo:
             token = _undo.set(undo)
             try:
-                actor = compatibility.construct(cls, Member, args, kwargs, undo)
+                reference = compatibility.start(cls, Member, args, kwargs, undo)
             finally:
                 _undo.reset(token)
-            pykka.ActorRegistry.register(actor._paxos_reference)  # noqa: SLF001
-            actor._start_actor_loop()  # noqa: SLF001
             undo.pop_all()
         # Until then, the caller's thread would count as the actor's own.
-        actor.__has_thread.wait()  # noqa: SLF001
-        return compatibility.reference_for_caller(actor._paxos_reference, Member)  # noqa: SLF001
+        reference.__has_thread.wait()  # noqa: SLF001
+        return compatibility.reference_for_caller(reference, Member)
 
     def _actor_loop(self) -> None:
         """Run Pykka's loop, and close the node however the loop ends."""
@@ -222,16 +220,13 @@ class Member(compatibility.CompatibleActor):
     # ---- failure -----------------------------------------------------------------------------------------------------
 
     def _handle_failure(self, exception_type: Any, exception_value: BaseException | None, traceback: Any) -> None:
-        """Record and log the cause, and only then wake the threads that wait for `actor_stopped`.
-
-        Pykka's own method uses a logger that prints nothing unless the program has configured logging.
-        """
+        """Record and log the cause, and only then wake the threads that wait for `actor_stopped`."""
         if self.actor_stopped.is_set():
             line = f"actor {self.name} has raised an exception while it stopped"
         else:
             self.__interceptor.note_failure(exception_value)
             line = self._paxos_runtime.explain_failure()
-        _log.error("%s", line, exc_info=exception_value, extra={"event": "failed"})
+        _failure_log().error("%s", line, exc_info=exception_value, extra={"event": "failed"})
         self.__mark_stopped()
 
     def __fail_with_node(self, failure: Future[Exception]) -> None:
@@ -247,6 +242,13 @@ class Member(compatibility.CompatibleActor):
 
     def _raise_failure(self, error: Exception) -> None:
         raise error
+
+
+def _failure_log() -> logging.Logger:
+    """Return Pykka's logger if the program listens to it. Otherwise return one that prints by default."""
+    log = logging.getLogger("pykka")
+    handlers = log.handlers + (logging.root.handlers if log.propagate else [])
+    return _log if all(isinstance(each, logging.NullHandler) for each in handlers) else log
 
 
 def _complete(result: Future[T], call: Callable[[], T]) -> None:

@@ -1,5 +1,6 @@
 """A textbook actor that has failed explains why, and a supervisor can start it again."""
 
+import logging
 import threading
 from queue import SimpleQueue
 
@@ -143,7 +144,8 @@ def test_an_acceptor_that_has_lost_its_votes_is_told_the_remedy(network):
         ("on_start", SystemExit),
     ],
 )
-def test_an_exception_is_logged_once_by_a_logger_that_prints_by_default(network, caplog, place, kind):
+def test_an_exception_is_logged_once_by_a_logger_that_prints_by_default(network, caplog, monkeypatch, place, kind):
+    monkeypatch.setattr(logging.getLogger("pykka"), "propagate", False)  # By default, no handler gets its records.
     error = kind("no audit table")
 
     def fail(*_):
