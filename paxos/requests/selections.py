@@ -9,11 +9,12 @@ a match.
 """
 
 from bisect import bisect_left
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from redpaxos.paxos.batch import entries_of
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.consumers import shard_of
 from redpaxos.paxos.messages.log import SelectedPage, Selection
 from redpaxos.paxos.notes import Run, decode_notes
 from redpaxos.paxos.storage.reader import SlotView, StoreReader
@@ -47,6 +48,7 @@ class PageReader:
     def __init__(self, selection: Selection, limit_bytes: int, store_reader: StoreReader) -> None:
         self.cost_seconds = _READ_SECONDS
         self._selection = selection
+        self._unwanted_shards = frozenset(selection.unwanted_shards)
         self._store_reader = store_reader
         self._limit_count = selection.limit or _PAGE_ENTRY_COUNT
         self._left_bytes = limit_bytes
@@ -114,16 +116,18 @@ class PageReader:
         """Like _scan(), but read only from the slots with these notes."""
         for notes in candidates:
             self.cost_seconds += len(notes) * _BYTE_SECONDS
-            if runs := self._with_prefix(notes, start):
+            if runs := self._selected(decode_notes(notes).runs, start):
                 self._add(self._entries_in(self._view_of(runs[0].revision), runs))
                 if self._is_full:
                     return runs[-1].revision + runs[-1].count
         return end
 
-    def _with_prefix(self, notes: bytes, start: int) -> list[Run]:
-        """Return the runs of the entries that have the prefix, from this revision on."""
+    def _selected(self, runs: Sequence[Run], start: int) -> list[Run]:
+        """Return the runs of the entries that have the prefix and a wanted shard, from this revision on."""
         prefix = self._selection.prefix
-        runs = [run for run in decode_notes(notes).runs if run.stream.startswith(prefix)]
+        if unwanted := self._unwanted_shards:
+            runs = [run for run in runs if shard_of(run.stream) not in unwanted]
+        runs = [run for run in runs if run.stream.startswith(prefix)]
         return [run.part(start - run.revision, run.count) for run in runs if run.revision + run.count > start]
 
     def _scan(self, start: int, end: int) -> int:
@@ -131,8 +135,8 @@ class PageReader:
         next_revision = start
         for slot in self._slots_from(start):
             self._charge(len(slot.value), slot.command_count)
-            if self._selection.prefix:
-                self._add(WholeSlot(slot).entries(self._with_prefix(slot.notes, start)))
+            if (selected := self._filtered(slot, start)) is not None:
+                self._add(selected)
             else:
                 self._left_bytes -= len(slot.value)
                 entries = entries_of(slot, self._store_reader) if slot.command_count else ()
@@ -141,6 +145,16 @@ class PageReader:
             if self._is_full or next_revision >= end:
                 return next_revision
         raise _missing(next_revision)
+
+    def _filtered(self, slot: Learned, start: int) -> list[Entry] | None:
+        """Return a slot's selected entries from this revision on, or None if the page gets all its entries."""
+        if not self._selection.prefix and not self._unwanted_shards:
+            return None
+        view = WholeSlot(slot)
+        runs = view.runs_around(start)
+        if not self._selection.prefix and sum([run.count for run in runs]) < slot.command_count:
+            return None  # Entries without a stream have no runs.
+        return view.entries(self._selected(runs, start))
 
     def _slots_from(self, revision: int) -> Iterator[Learned]:
         """Yield the stored slots, starting at the slot of this revision."""

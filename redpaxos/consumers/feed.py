@@ -6,7 +6,7 @@ from collections import deque
 from redpaxos.consumers.shares import share_of
 from redpaxos.consumers.waiting import woken_by
 from redpaxos.iteration import Iteration, never_ends_silently
-from redpaxos.paxos.machines.kv.consumers import Record, shard_of
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, shard_of
 from redpaxos.paxos.messages.log import SelectedPage
 from redpaxos.paxos.values import Entry
 from redpaxos.rpc.futures import Reply
@@ -50,7 +50,13 @@ class Feed:
         if pages is None:
             read = never_ends_silently(self._reader.log_pages)
             pages = read(
-                self._fetched_end, prefix=self._prefix, since=0, limit=None, follow=True, idle_seconds=_IDLE_SECONDS
+                self._fetched_end,
+                prefix=self._prefix,
+                since=0,
+                limit=None,
+                follow=True,
+                idle_seconds=_IDLE_SECONDS,
+                unwanted_shards=tuple(number for number in range(SHARD_COUNT) if number not in self.share.shards),
             )
         if not self._is_at_end:
             interruptions = ()  # Frequent interruptions must not keep the worker from ever getting a page.

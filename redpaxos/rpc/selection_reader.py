@@ -59,14 +59,25 @@ class SelectionReader:
             yield from page.entries
 
     def log_pages(
-        self, revision: int, *, prefix: str, since: int, limit: int | None, follow: bool, idle_seconds: float = math.inf
+        self,
+        revision: int,
+        *,
+        prefix: str,
+        since: int,
+        limit: int | None,
+        follow: bool,
+        idle_seconds: float = math.inf,
+        unwanted_shards: tuple[int, ...] = (),
     ) -> Iterator[SelectedPage]:
         """Yield the entries of log() in pages. A page's `next_position` also passes the entries that are not selected.
 
-        A follower gets a page, which may be empty, after waiting for `idle_seconds`.
+        A follower gets a page, which may be empty, after waiting for `idle_seconds`. A page may omit the streams of
+        `unwanted_shards`. A long poll omits none, so that the position passes their entries without delay.
         """
         left = END_SLOT if limit is None else limit
-        selection = Selection(revision, min(left, _PAGE_ENTRY_COUNT), prefix=prefix, since=since)
+        selection = Selection(
+            revision, min(left, _PAGE_ENTRY_COUNT), prefix=prefix, since=since, unwanted_shards=unwanted_shards
+        )
         self._unchecked = selection
         page = self._first_page(selection, "reading by prefix" if prefix else "reading by time")
         while left:
@@ -82,7 +93,10 @@ class SelectionReader:
             if page.entries:
                 since = 0  # Times never decrease, so the node need not search again.
             selection = Selection(page.next_position, min(left, _PAGE_ENTRY_COUNT), prefix=prefix, since=since)
-            page = self._await_page(selection, idle_seconds) if is_at_end else self._page(selection)
+            if is_at_end:
+                page = self._await_page(selection, idle_seconds)
+            else:
+                page = self._page(replace(selection, unwanted_shards=unwanted_shards))
 
     def _start_after_trim(self, selection: Selection, page: SelectedPage) -> int:
         """Return the oldest revision if all trimmed entries are too old for the selection, or raise TrimmedError."""

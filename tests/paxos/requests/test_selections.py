@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.batch import compacted, encode_batch, entries_from, time_in
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.consumers import shard_of
 from redpaxos.paxos.messages.local import Chosen, Expired, JsonRead, Trimmed
 from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, Selection, TrimLog
 from redpaxos.paxos.replica.replica import Replica
@@ -82,6 +83,14 @@ def test_a_prefix_selects_streams_and_its_page_says_how_far_it_has_scanned(leade
     ]:
         page = read(leader, **fields)
         assert (revisions(page), page.next_position) == (expected, next_revision)
+
+
+def test_unwanted_shards_are_skipped_except_beside_entries_without_a_stream(leader):
+    for prefix, unwanted, expected in [("", "a", [1, 2, 6, 7, 9, 10]), ("a", "ab", [1, 3, 4, 5, 8, 10])]:
+        for start in range(1, 11):
+            page = read(leader, start, prefix=prefix, unwanted_shards=(shard_of(unwanted),))
+            assert page.entries == tuple(entries_of(leader)[each - 1] for each in expected if each >= start)
+            assert page.next_position == 11
 
 
 def test_a_page_ends_at_its_size_or_its_cost_even_if_it_is_empty(monkeypatch):
