@@ -5,9 +5,12 @@ import pytest
 from redpaxos import RejectedError, TrimmedError
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
+from redpaxos.admin.backup.saving import save
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.admin.overview import Observer
+from redpaxos.admin.report import read_reports
 from redpaxos.consumers.feed import Feed
+from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.paxos.machines.kv.messages import SetQuota
 from redpaxos.testing import LocalCluster
@@ -89,3 +92,34 @@ def test_buffered_entries_and_stored_bytes_do_not_grow_with_the_streams(client, 
     client.consumer("billing").run(lambda entry: None, follow=False)
     assert max(buffered) <= 1000
     assert sum(len(item.value) for item in client.kv.items(CONSUMER_PREFIX)) < 600
+
+
+@pytest.mark.parametrize("settings", [{"retention_entries": 1}])
+def test_a_backup_keeps_the_entries_that_a_consumer_passes_meanwhile(workers, nodes, client, tmp_path, monkeypatch):
+    def has_retention_decided(_):
+        holding = [name for report in read_reports(client.status()) for name in report.holding_consumers]
+        return client.first_revision() > 1 or (holding and "billing" not in holding)
+
+    def catch_up_and_save(*arguments, **options):
+        workers.drain()
+        workers.until(has_retention_decided)
+        return save(*arguments, **options)
+
+    workers.drain()
+    workers.append(5)
+    monkeypatch.setattr("redpaxos.admin.backup.source.save", catch_up_and_save)
+    take_backup(client, nodes.name, tmp_path / "backup")
+    with LocalCluster("memory", members=["n1"]) as restored, (tmp_path / "backup").open("rb") as file:
+        other, seen = restored.connect(), []
+        restore_backup(other, BackupFile(file))
+        other.consumer("billing").run(seen.append, follow=False)
+        assert [status.name for status in client.consumers() + other.consumers()] == ["billing"] * 2
+    assert len(seen) == 5
+
+
+def test_a_new_consumer_begins_after_a_trim_that_crosses_its_creation(workers, client, monkeypatch):
+    create = ConsumerKeys.create
+    monkeypatch.setattr(ConsumerKeys, "create", lambda *arguments: (create(*arguments), client.trim(4, force=True)))
+    workers.append(1, 5)
+    workers.drain()
+    assert [call.version for call in workers.calls] == [4, 5]

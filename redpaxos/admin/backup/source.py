@@ -3,7 +3,7 @@
 import secrets
 import time
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import ExitStack, suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -16,6 +16,7 @@ from redpaxos.admin.backup.saving import KEEP_ADVICE, State, damage_advice, has_
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
 from redpaxos.client.forgetting import list_decrees
+from redpaxos.consumers.hold import holding_log
 from redpaxos.errors import ForgottenError, NotDoneError, RejectedError
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.effects import ACCEPTORS
@@ -59,9 +60,14 @@ def ask(client: Client, node: str, request: _Request, timeout: float, target: st
 
 
 class Source(State):
-    """The state of the most up-to-date running node. Without a quorum, the votes of all survivors are added."""
+    """The state of the most up-to-date running node. Without a quorum, the votes of all survivors are added.
 
-    def __init__(self, client: Client, timeout: float, *, needs_quorum: bool = True) -> None:
+    Until `holds` is closed, retention keeps the entries that the consumers in this state need.
+    """
+
+    def __init__(
+        self, client: Client, timeout: float, *, needs_quorum: bool = True, holds: ExitStack | None = None
+    ) -> None:
         self._client = client
         self._timeout = timeout
         report, reports = self._choose_node()
@@ -72,6 +78,9 @@ class Source(State):
         # An acceptor that is not admitted has cast no votes.
         self._acceptors = [other for other in survivors if "acceptor" in other.actors and not other.awaits_admission]
         end_slot = self._confirmed_end(report.node)
+        if holds is not None and end_slot is not None and report.consumers:
+            holds.enter_context(holding_log(client.kv, timeout))
+            end_slot = self._confirmed_end(report.node)  # The saved positions must not be older than the held one.
         if end_slot is None and needs_quorum:
             advice = f"redpaxos status shows which nodes do not ({thread_of(client).where})"
             raise NotDoneError(f"no quorum answered within {timeout} s: {advice}")
@@ -223,8 +232,11 @@ def take_backup(
     or from another history, unless `force` is set, or if a state machine cannot be saved, unless
     `allow_missing_machines` is set. In all these cases the file is unchanged.
     """
-    source = Source(client, timeout, needs_quorum=needs_quorum)
-    # Without a quorum this node may lack acknowledged writes, so overwriting a file requires `force`.
-    if not source.has_quorum and not force and isinstance(path, Path) and has_content(path):
-        raise NotDoneError(f"no quorum answered, and {path} may have more than node {source.node}: {KEEP_ADVICE}")
-    return save(source, cluster, path, force=force, allow_missing_machines=allow_missing_machines, progress=progress)
+    with ExitStack() as holds:
+        source = Source(client, timeout, needs_quorum=needs_quorum, holds=holds)
+        # Without a quorum this node may lack acknowledged writes, so overwriting a file requires `force`.
+        if not source.has_quorum and not force and isinstance(path, Path) and has_content(path):
+            raise NotDoneError(f"no quorum answered, and {path} may have more than node {source.node}: {KEEP_ADVICE}")
+        return save(
+            source, cluster, path, force=force, allow_missing_machines=allow_missing_machines, progress=progress
+        )
