@@ -80,6 +80,7 @@ class Story:
 
     def _start_nodes(self) -> None:
         """Start the three nodes, and print which of them wins the election."""
+        self._narrator.say("Each node plays the three Paxos roles of proposer, acceptor and learner:")
         for node in NODES:
             self._narrator.about(node, f"{self._stage.start(node)}, with its own storage")
         began = time.monotonic()
