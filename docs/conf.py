@@ -71,7 +71,8 @@ def add_contents(app, name, source):
     source[0] += "\n```{toctree}\n:hidden:\n\ndocs/index\n```\n"
     for section in index.read_text(encoding="utf-8").split("\n## ")[1:]:
         caption = section.partition("\n")[0]
-        pages = "\n".join(posixpath.normpath(f"docs/{page}") for page in re.findall(r"\]\((\S+)\.md\)", section))
+        linked = [posixpath.normpath(f"docs/{page}") for page in re.findall(r"\]\((\S+)\.md\)", section)]
+        pages = "\n".join(page for page in linked if page != root_doc)
         source[0] += f"\n```{{toctree}}\n:hidden:\n:caption: {caption}\n\n{pages}\n```\n"
 
 

@@ -22,6 +22,10 @@ Struct or attrs object in a field. The implementation calls it a row.
 - Write `self.__class__`, not `type(self)`, which may be a subclass that tracks field access.
 - A node refuses a class with a missing annotation, and names the field or method.
 - Loading a record runs `__post_init__` only to derive attributes that are not stored. Stored values always win.
+- A record's `cached_property` is recomputed, and a private attribute that cannot be stored, such as a lock, is rebuilt
+  by `__post_init__`. A call is rejected if it gives either of them a different value.
+- A `dict` field is a subclass of `dict`. Pass `dict(self.values)` to code that checks the exact type, such as
+  `yaml.dump` or `marshal.dumps`.
 - If a call changes a class attribute, which is not stored, the first of these rules that applies decides the outcome:
 
   1. A call that advanced an iterator, as `next(self.ids)` does, is rejected.
@@ -31,6 +35,8 @@ Struct or attrs object in a field. The implementation calls it a row.
   5. A call that only filled a memo table succeeds with a warning (see below).
   6. Any other call is rejected.
 
+- Such a warning names the attribute. The caller gets it as a `RuntimeWarning`, and it also appears in the leader's log
+  and in `redpaxos status`.
 - Annotate a memo table as `ClassVar`, and also a queue that another thread uses. Without the annotation, the attribute
   is checked for changes after each call, and a change causes a warning or a rejection. Once a table has caused a
   warning and has over 1,000 items, only its size is compared. The warning stays in `status` until the node restarts.
@@ -61,6 +67,8 @@ Struct or attrs object in a field. The implementation calls it a row.
   a `try` selects the value, every branch must assign a literal, and the condition may not call your own functions. If
   the condition reads `os.environ`, give all hosts the same environment.
 - Once a field has been stored, only `ClassVar`, or `Final` with an immutable literal, makes it follow the code again.
+- If a constant's stored value differs from the value in the code, a node logs `class_constant_stored` once, and says
+  which value it uses. Do not rename the field, because the new name would start without the stored value.
 - A `Fraction` or a `Path` cannot be stored, so a field of these types must be a `Final` or upper-case literal.
 - A record may have stored attributes that the current code does not declare. They are kept in a copy made by
   `replace()`, `evolve()`, `copy()` or `deepcopy()`. To see those copies, the node wraps the constructor and the copy

@@ -5,6 +5,11 @@ marked as `inherited` because this acceptor did not cast it. The new vote's ball
 which the value was chosen. docs/internals/protocol.md#scrubbing-and-repair explains why that is safe. The node stops if
 every store that could have a copy keeps replying that it has none. As long as any of those stores does not respond, the
 repair keeps retrying.
+
+A learned row takes a purged copy, or is deleted as on the other node, only once its own log is trimmed as far. A
+compacted row may have to wait for a compacted copy. A replica that cannot replay a row has no state until the repair. A
+log that takes a reduced copy is truncated past that slot. A damaged vote whose value is left only in reduced form waits
+for its own truncation.
 """
 
 import zlib

@@ -19,7 +19,7 @@ from tests.helpers.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually
 from tests.helpers.machines import Sum, make_storage
 from tests.helpers.releases import EARLIER, OldClientError
 
-MANUAL = Path(__file__).parents[2] / "CHANGELOG.md"
+MANUAL = Path(__file__).parents[2] / "UPGRADING.md"
 VOTES = """
 class Votes:
     total = 0

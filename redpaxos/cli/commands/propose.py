@@ -85,6 +85,10 @@ def propose(
     them has changed. The cluster remembers an import for duplicate_window_days (default 30) after its last run. If it
     cannot tell what was imported, nothing is appended, and the command exits with 5.
 
+    A byte order mark and CRLF are ignored. To read from a pipe, pass `--lines -` and an --id; the import then stops at
+    the first invalid line. Use a pipe to unpack a compressed file, or to convert a JSON array with `jq -c '.[]'`.
+    Without that conversion, an array on a single line is appended as one value, with a warning.
+
     An invalid line exits with 2, and one above the nodes' size limit with 3. In a file, both are found before anything
     is appended. With a condition, the import stops as soon as another writer appends. With -o json, prints id,
     appended, skipped, first_revision and last_revision, and for a stream also stream and last_version. The revision of

@@ -7,7 +7,11 @@ the reply is UNKNOWN.
 
 A write behind a waiting LOCK waits too, and is refused if the lock is not granted. But many clients send the commands
 of all their tasks over one connection, and replies must be sent in order, so a waiting LOCK blocks those tasks too. The
-LOCK therefore stops waiting if it would delay the commands of a lock holder.
+LOCK therefore stops waiting if it would delay the commands of a lock holder, which are:
+
+- a RENEW or UNLOCK for another lock or owner;
+- a read that was not in the same pipeline as the LOCK;
+- any command that was not in that pipeline, if the connection has already taken a lock.
 """
 
 import asyncio

@@ -108,7 +108,7 @@ def test_the_manifests_are_accepted(namespace, apply):
 
 @pytest.mark.parametrize("apply", ["kubectl apply", "kubectl apply --server-side"])
 def test_the_manifest_applies_over_the_stateful_set_of_0_6(namespace, apply):
-    (upgrade,) = steps("docs/deployment.md", test_the_manifest_applies_over_the_stateful_set_of_0_6)
+    (upgrade,) = steps("UPGRADING.md", test_the_manifest_applies_over_the_stateful_set_of_0_6)
     namespace.run(f"{apply} -f {ROOT}/tests/compatibility/release_6/kubernetes.yaml")
     eventually(lambda: len(namespace.pods()) == 3, DEADLINE_SECONDS)
     before = [pod["metadata"]["uid"] for pod in namespace.pods()]

@@ -22,7 +22,7 @@ _HISTORY = re.compile(
 )
 
 
-@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md"])
+@pytest.mark.parametrize("page", [*PAGES, "CHANGELOG.md", "UPGRADING.md"])
 def test_every_link_leads_to_a_file_and_a_heading(page):
     for target in links(page):
         path, _, anchor = target.partition("#")

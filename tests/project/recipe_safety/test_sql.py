@@ -64,7 +64,7 @@ def split_schema(source):
 
 
 def test_the_billing_example_accepts_no_write_after_one_of_a_later_holder(database):
-    program = block_with("guarantees.md", "def bill")
+    program = block_with("locks.md", "def bill")
     schema = ";".join(re.findall(r'^books.execute\("(.*)"\)', program, re.MULTILINE))
     source = program[program.index("def bill") : program.index("with redpaxos")]
     accepted = []

@@ -1,8 +1,11 @@
 """`python -m tests.verification.prove.mutations 97 FILE`: checks that the general engines still catch the ledger's
 mutants.
 
-Each mutant is replayed from its known seed. If that fails, a short search looks for another seed.
-It resumes from FILE, which is proof/planted.json by default.
+Each mutant is replayed from its known seed. If that fails, a short search looks for another seed, beginning with
+the same faults under other timing. `--record` searches longer for the mutants that were not found, and saves all new
+seeds in the ledger.
+
+The run resumes from FILE, which is proof/planted.json by default.
 """
 
 import re
