@@ -39,8 +39,11 @@ def checked_run(plan):
 @pytest.mark.slow
 def test_one_caller_takes_every_fast_path_under_faults():
     fired = Counter()
-    for seed in range(4):
+    # Only about one seed in ten silences a partner while a proposal waits for it.
+    for seed in range(60):
         fired.update(checked_run(draw_sequential(seed)).fired)
+        if seed >= 3 and THRIFTY_TIMEOUT in fired:
+            break
     assert set(fired) >= {*SHORT_PATHS, THRIFTY_TIMEOUT}
 
 

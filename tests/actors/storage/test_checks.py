@@ -8,9 +8,10 @@ from pathlib import Path
 
 import pytest
 
-from redpaxos.actors.storage import database, schema
+from redpaxos.actors.storage import database
 from redpaxos.actors.storage.base import Storage, StoreDamagedError
 from redpaxos.actors.storage.memory import MemoryStorage
+from redpaxos.actors.storage.pieces import Pieces
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.formats import Releases
@@ -204,10 +205,13 @@ def test_a_store_grows_with_what_is_written(disk: Disk) -> None:
 @on_disk
 def test_opening_reads_no_retained_slot(disk: Disk, monkeypatch: pytest.MonkeyPatch) -> None:
     slots = []
-    is_intact = schema.is_intact
-    monkeypatch.setattr(
-        schema, "is_intact", lambda table, row: (table == "learned" and slots.append(row[1])) or is_intact(table, row)
-    )
+    verified = Pieces.verified
+
+    def note(pieces, table, row):
+        slots.extend([row[1]] if table == "learned" else [])
+        return verified(pieces, table, row)
+
+    monkeypatch.setattr(Pieces, "verified", note)
     disk.restart()
     assert slots == [5, 6, 7, 8, 9]
 
