@@ -78,6 +78,7 @@ class AcceptorFastPath(FastPath):
         if not self._known_senders.lets_pass(channel, envelope):
             return None
         self._time.milliseconds = self._clock()
+        self._time.unix_milliseconds = self._wiring.wall_clock() // 1_000_000
         answer = self._outbox.answer_now(self._acceptor.accept(envelope.source, message))
         # A proposal also shows that the leader is alive.
         self._responder.note_proposal(envelope.source, message)
