@@ -81,6 +81,8 @@ class OneLineGroup(click.Group):
                 for name, group in self.commands.items()
                 if isinstance(group, click.Group) and not group.hidden and group.get_command(ctx, args[0])
             ]
+            # `consumer` shares most of its verbs with other groups, which are the likelier ones.
+            groups = [name for name in groups if name != "consumer"] or groups
             meant = [f"{name} {args[0]}" for name in groups] or _OF_ETCDCTL.get(args[0])
             if not meant:
                 raise

@@ -35,6 +35,11 @@ def check_handler(handler: object) -> None:
         raise RejectedError(f"the handler must be a function, found {type(handler).__name__}")
 
 
+def is_ask(handler: object) -> bool:
+    """Return whether the handler is an actor's ask(), which blocks by default."""
+    return getattr(handler, "__func__", None) is pykka.ActorRef.ask
+
+
 def waiter_of(result: object) -> Callable[[], object] | None:
     """Return the function that blocks for a handler's result, if that result is the future of an actor or a pool."""
     if isinstance(result, pykka.Future):

@@ -107,13 +107,12 @@ def private_names(source):
 def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
     listed = {
         "member.py": {
-            "_start_actor_loop",
             "_actor_loop",
             "_actor_loop_running",
             "_actor_loop_teardown",
             "_handle_failure",
         },
-        "compatibility.py": {"_ActorStop", "_handle_receive", "_stop"},
+        "compatibility.py": {"_ActorStop", "_handle_receive", "_start_actor_loop", "_stop"},
     }
     private = {name for file in Path(pykka.__file__).parent.glob("*.py") for name in private_names(file.read_text())}
     assert private & private_names("from pykka._envelope import Envelope")
@@ -121,8 +120,9 @@ def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
         assert private & private_names(file.read_text()) == listed.get(file.name, set()), file
 
 
-def test_only_the_actors_import_pykka():
+def test_only_the_actors_and_the_handlers_of_consumers_import_pykka():
     folders = ("redpaxos", "actors", "paxos", "transport")
     sources = {file.resolve(): file.read_text() for folder in folders for file in (ROOT / folder).rglob("*.py")}
     importers = [file for file, source in sources.items() if "import pykka" in source or "from pykka" in source]
-    assert {file for file in importers if file.parent != TEXTBOOK} == {ACTOR, ACTOR.with_name("roles.py")}
+    handlers = ROOT / "redpaxos/consumers/handlers.py"
+    assert {file for file in importers if file.parent != TEXTBOOK} == {ACTOR, ACTOR.with_name("roles.py"), handlers}
