@@ -9,8 +9,6 @@ A slot that is chosen on the fast path leaves the roles in the state that they w
 tests/verification/properties/test_fast_path.py checks this.
 
 Roles that only observe the log receive the last slot later. Until then, `RoleGroup.missed` keeps it (role_group.py).
-
-The frequent messages of reads that have no effects also bypass the role group, and need no leave() (`PassiveMessages`).
 """
 
 from redpaxos.paxos.ballot import END_SLOT, ZERO
@@ -22,13 +20,10 @@ from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, Send
 from redpaxos.paxos.messages.local import Chosen, Executed, JsonCommands, Message
-from redpaxos.paxos.messages.reads import LeaderConfirmed
-from redpaxos.paxos.messages.wire import Accept, Accepted, Call, ReadLog, ResultKind, Results, Submit, SubmitAppend
+from redpaxos.paxos.messages.wire import Accept, Accepted, Call, ResultKind, Results, Submit, SubmitAppend
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import CommandHandler
-from redpaxos.paxos.requests.log_pages import LogPageHandler
 from redpaxos.paxos.requests.operations import OperationHandler
-from redpaxos.paxos.requests.queries import Demand, QueryHandler
 from redpaxos.paxos.requests.restore_gate import RestoreGate
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
@@ -39,7 +34,6 @@ _DONE = ResultKind.DONE
 
 Request = Call | Submit | SubmitAppend | JsonCommands
 """The requests that the fast path may propose."""
-MAY_BE_PASSIVE = frozenset((ReadLog, LeaderConfirmed))
 
 
 class LeaderFastPath:
@@ -195,36 +189,3 @@ class LeaderFastPath:
                 self._roles.handle(voter, awaited)
         while self._unseen_votes:
             self._roles.handle(*self._unseen_votes.popitem())
-
-
-class PassiveMessages:
-    """Handles passive messages on any replica, during or between cycles, without ending the steady state.
-
-    A *passive* message makes no role send, write, start a timer or read the store. There are two:
-    - A long poll at the end of the log, which a client that follows the log sends after each page.
-    - A confirmation of the leader that arrives after its round has ended, as those beyond a quorum do.
-    """
-
-    def __init__(self, roles: RoleGroup) -> None:
-        self._restore_gate = roles.role(RestoreGate)
-        self._queries = roles.role(QueryHandler)
-        self._demand = roles.role(Demand)
-        self._pages = roles.role(LogPageHandler)
-
-    def fits(self, message: Message) -> bool:
-        """Return whether the message is passive now."""
-        if self._restore_gate.is_active:
-            return False
-        if type(message) is ReadLog:
-            return self._pages.would_hold(message) and not self._demand.is_due
-        return type(message) is LeaderConfirmed and not self._queries.is_confirming
-
-    def take(self, source: str, message: Message) -> None:
-        """Handle a message for which fits() is true: hold a poll, or drop a confirmation."""
-        if type(message) is ReadLog:
-            self._pages.handle(source, message)
-
-
-def passive_messages_of(roles: RoleGroup) -> PassiveMessages | None:
-    """Return the handler for the log's role group, or None for an acceptor or a replica without state."""
-    return PassiveMessages(roles) if any(isinstance(role, QueryHandler) for role in roles.roles) else None

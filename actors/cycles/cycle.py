@@ -41,7 +41,6 @@ from redpaxos.channels.request_lines import logger as request_logger
 from redpaxos.channels.sequence_numbers import SequenceCounter
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send
 from redpaxos.paxos.errors import DamagedStateError, MalformedError, NoMajorityDigestError, StateDiffersError
-from redpaxos.paxos.fast_path import MAY_BE_PASSIVE, PassiveMessages, passive_messages_of
 from redpaxos.paxos.groups import LOG, decree_group, is_decree
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.peers import EnvelopeRejectedError, MembershipChangedError, Peers, StoreBehindError
@@ -93,7 +92,6 @@ class Cycle:
         self._log = RoleGroup(self._node, ())
         # One of those roles, which sees the requests for every group first. An acceptor has none.
         self._restore_gate: RestoreGate | None = None
-        self._passive: PassiveMessages | None = None
         # The roles of each active decree.
         self._decrees = ActiveGroups()
         self._timers = Timers(wiring.mailbox, wiring.random, wiring.timers)
@@ -279,7 +277,6 @@ class Cycle:
         """Create and start the log's roles."""
         self._log = self.make_role_group(LOG)
         self._restore_gate = next((role for role in self._log.roles if isinstance(role, RestoreGate)), None)
-        self._passive = passive_messages_of(self._log)
         self._dispatch(LOG, self._node, Begin())
         self._scrub_driver.begin()
         # The actor sends itself a message, whose arrival shows that it is allowed to publish. Before release 4, a clone
@@ -380,9 +377,6 @@ class Cycle:
         kind = type(message)
         # STEADY contains the message types of the steady state.
         if kind not in STEADY:
-            if kind in MAY_BE_PASSIVE and group == LOG and self._passive is not None and self._passive.fits(message):
-                self._passive.take(source, message)
-                return
             # Outside the steady state a role may read the store, so write the deferred records first.
             if self._outbox.deferred:
                 self._outbox.catch_up()

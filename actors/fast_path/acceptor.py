@@ -1,4 +1,4 @@
-"""Vote or confirm a leader outside the event loop, or vote on the proposer's thread.
+"""Vote outside the event loop, or on the proposer's thread.
 
 Voting inline saves a thread hand-off, but if the acceptor's disk stalls, the leader stalls too and is replaced after an
 election timeout. So the acceptor's own thread votes after a slow sync, and on large proposals.
@@ -17,7 +17,6 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.membership.gate import VotingGate
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.local import Message
-from redpaxos.paxos.messages.reads import ConfirmLeader
 from redpaxos.paxos.messages.wire import Accept
 from redpaxos.paxos.role_group import RoleGroup
 
@@ -61,12 +60,12 @@ class AcceptorFastPath(FastPath):
         self._takes_part_in_log = not self._admission.keeps_out_of(LOG)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> tuple[str, Envelope] | None:
-        """Vote on a proposal if its slot is the only one in flight, write the vote, and reply. Or confirm a leader.
+        """Vote on a proposal if its slot is the only one in flight, write the vote, and reply.
 
         Return the reply, or None if the event loop must handle the message.
         """
         if type(message) is not Accept:
-            return self._confirm(channel, envelope, message) if type(message) is ConfirmLeader else None
+            return None
         if message.slot != message.chosen_through:
             # The leader knows only that the slots below `chosen_through` are chosen, so earlier slots are in flight.
             return None
@@ -84,13 +83,6 @@ class AcceptorFastPath(FastPath):
         # A proposal also shows that the leader is alive.
         self._responder.note_proposal(envelope.source, message)
         return answer
-
-    def _confirm(self, channel: str, envelope: Envelope, request: ConfirmLeader) -> tuple[str, Envelope] | None:
-        """Confirm or reject a leader that serves a read. As for a vote, the store must be admitted."""
-        may_vote = self._takes_part_in_log and self._admission.is_admitted
-        if not may_vote or not self._known_senders.lets_pass(channel, envelope):
-            return None
-        return self._outbox.answer_now(self._acceptor.handle(envelope.source, request))
 
     def vote_inline(self, channel: str, envelope: Envelope) -> tuple[str, Envelope] | None:
         """Vote for this node's single proposal on the proposer's thread. Return the reply, or None to decline.

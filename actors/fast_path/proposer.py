@@ -1,6 +1,6 @@
 """Propose one request, count its votes and reply, all outside the event loop.
 
-The protocol logic is in paxos/fast_path.py, which also defines the passive messages that need no cycle.
+The protocol logic is in paxos/fast_path.py.
 """
 
 from collections.abc import Callable
@@ -12,7 +12,7 @@ from redpaxos.actors.outgoing.outbox import Outbox
 from redpaxos.actors.published.intake import JsonIntake
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.effects import Effects
-from redpaxos.paxos.fast_path import MAY_BE_PASSIVE, LeaderFastPath, Request, passive_messages_of
+from redpaxos.paxos.fast_path import LeaderFastPath, Request
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.local import Message
@@ -56,15 +56,12 @@ class ProposerFastPath(FastPath):
         self.leader = LeaderFastPath(self._wiring.context, roles)
         # role() searches all roles, which is too slow for each proposal.
         self._commands = roles.role(CommandHandler)
-        self._passive = passive_messages_of(roles)
 
     def take(self, channel: str, envelope: Envelope, message: Message) -> bool:
         """Propose a single operation, or count a vote for it. Return False if the event loop must handle the frame."""
         self._time.milliseconds = self._clock()
-        if not self.leader.fits(envelope.source, message):
-            return type(message) in MAY_BE_PASSIVE and self._take_passive(channel, envelope, message)
         # lets_pass() comes last, because it also records the frame as received.
-        if not self._known_senders.lets_pass(channel, envelope):
+        if not self.leader.fits(envelope.source, message) or not self._known_senders.lets_pass(channel, envelope):
             return False
         if type(message) is Accepted:
             # The vote that completes a quorum executes the slot, and returns the replica's effects.
@@ -89,15 +86,6 @@ class ProposerFastPath(FastPath):
             return False
         self._meter.note_fast_path_published(request.commands[0])
         self._propose(self._node, request)
-        return True
-
-    def _take_passive(self, channel: str, envelope: Envelope, message: Message) -> bool:
-        """Handle a message if it is passive. A proposal in flight stays on the fast path."""
-        passive = self._passive
-        if passive is None or not passive.fits(message) or not self._known_senders.lets_pass(channel, envelope):
-            return False
-        self._meter.note_request(LOG, envelope.source, message)
-        passive.take(envelope.source, message)
         return True
 
     def _propose(self, source: str, call: Request) -> None:

@@ -9,23 +9,9 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.channels.names import OTHER_ACCEPTORS
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, NO_KEYS
 from redpaxos.paxos.messages.codec import GroupMessage
-from redpaxos.paxos.messages.local import RestoreBegan, Suspected
-from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read
-from redpaxos.paxos.messages.wire import (
-    Accept,
-    Accepted,
-    AskReport,
-    Call,
-    Heartbeat,
-    LogPage,
-    Nack,
-    Prepare,
-    ReadLog,
-    Results,
-)
-from redpaxos.paxos.requests.queries import DEMAND
+from redpaxos.paxos.messages.local import Suspected
+from redpaxos.paxos.messages.wire import Accept, Accepted, AskReport, Call, Nack, Prepare, Results
 from redpaxos.paxos.storage.records import Voted
 from tests.actors.fast_path_stage import (
     CLIENT,
@@ -127,16 +113,6 @@ def test_a_frame_that_the_acceptors_fast_path_declines_changes_nothing(changes):
     assert not stage.actor.entrance.fast_path(channel, CODEC.encode(replace(envelope, **changes)))
     assert (stage.acts, stage.actor.report()) == ([], before)
     assert stage.offer_payload(channel, CODEC.encode(envelope))
-
-
-def test_the_acceptors_fast_path_confirms_a_leader_only_until_a_higher_promise():
-    stage = voting_acceptor()
-    assert stage.offer("n2", THRIFTY_TARGET, ConfirmLeader(OTHER, 1))
-    assert (stage.writes, stage.said) == ([], [LeaderConfirmed(OTHER, 1)])
-    stage.offer("n2", "acceptors", Prepare(Ballot(2, "n2"), 4))
-    stage.forget_acts()
-    assert stage.offer("n2", THRIFTY_TARGET, ConfirmLeader(OTHER, 2))
-    assert stage.said == [Nack(OTHER, Ballot(2, "n2"))]
 
 
 def test_no_frame_overtakes_one_that_waits_in_the_mailbox():
@@ -270,66 +246,6 @@ def test_a_known_client_is_answered_in_its_release_after_it_has_asked_for_a_repo
     assert [envelope.release for channel, envelope in stage.sent if CLIENT in channel] == [
         stage.context.releases.cluster
     ]
-
-
-# ---- passive messages ------------------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("has_fast_path", [True, False])
-def test_polls_at_the_end_of_the_log_get_each_entry_and_cause_no_write(has_fast_path):
-    stage = LeaderStage()
-    if not has_fast_path:
-        stage.actor.entrance.fast_path = None
-    for slot, revision in enumerate((1, 2, 3), start=4):
-        stage.forget_acts()
-        assert stage.offer(CLIENT, LEARNER_CHANNEL, ReadLog(slot, revision, waits=True)) == has_fast_path
-        assert stage.acts == []
-        stage.offer_payload(CHANNELS.json_channel("propose"), b'{"value":1}')
-        for member in ("n1", "n2"):
-            stage.offer(member, LEARNER_CHANNEL, Accepted(OWN, slot, slot))
-        (page,) = (message for _, _, message in stage.messages() if type(message) is LogPage)
-        assert (page.number, [entry.revision for entry in page.entries]) == (slot, [revision])
-    stage.forget_acts()
-    assert not stage.offer(CLIENT, LEARNER_CHANNEL, ReadLog(9, 3, waits=True))
-    assert stage.said == [replace(page, number=9)]
-
-
-def test_a_read_at_the_end_of_the_log_that_does_not_wait_gets_an_empty_page():
-    stage = LeaderStage()
-    assert not stage.offer(CLIENT, LEARNER_CHANNEL, ReadLog(7, 1))
-    assert LogPage(7, (), 1) in stage.said
-
-
-def test_polls_are_reported_to_the_leader_once_a_second():
-    stage = LeaderStage()
-    stage.offer("n2", LEARNER_CHANNEL, Nack(OWN, Ballot(2, "n2")))
-    stage.offer("n2", "everyone", Heartbeat(Ballot(2, "n2"), 4))
-    for milliseconds, is_reported in ((0, True), (999, False), (1, True)):
-        stage.milliseconds += milliseconds
-        stage.forget_acts()
-        stage.offer(CLIENT, LEARNER_CHANNEL, ReadLog(7, 1, waits=True))
-        assert (DEMAND in stage.said) == is_reported
-
-
-def test_a_poll_has_to_pass_the_gate_of_a_restore():
-    stage = LeaderStage()
-    stage.send_local(RestoreBegan())
-    assert not stage.offer(CLIENT, LEARNER_CHANNEL, ReadLog(7, 1, waits=True))
-
-
-def test_a_late_confirmation_leaves_the_next_proposal_on_the_fast_path():
-    stage = LeaderStage()
-    stage.vote("n3", "n3")  # The fast path takes only frames of known senders.
-    stage.offer(CLIENT, LEARNER_CHANNEL, Read(7, KEY_VALUE, NO_KEYS, linearizable=True))
-    for member in ("n1", "n2"):
-        assert Answer not in map(type, stage.said)
-        assert not stage.offer(member, LEARNER_CHANNEL, LeaderConfirmed(OWN, 1))
-    assert Answer in map(type, stage.said)
-    stage.wiring.vote_inline = lambda *_: stage.next_frame("n1", LEARNER_CHANNEL, Accepted(OWN, 4, 4))
-    assert stage.put_next()
-    assert stage.offer("n3", LEARNER_CHANNEL, LeaderConfirmed(OWN, 1))
-    assert stage.vote("n2") == [True]
-    assert Results in map(type, stage.said)
 
 
 # ---- the mailbox -----------------------------------------------------------------------------------------------------

@@ -8,7 +8,7 @@ from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.batch import encode_batch, entries_from
 from redpaxos.paxos.effects import NOTHING, Announcement
-from redpaxos.paxos.fast_path import LeaderFastPath, PassiveMessages
+from redpaxos.paxos.fast_path import LeaderFastPath
 from redpaxos.paxos.groups import LOG, decree_group, members_group
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, NO_KEYS, Changes, Get, Put, Restore, decode_result, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
@@ -341,14 +341,3 @@ def test_the_fast_path_leaves_requests_to_the_gate():
     assert fast_path.fits("c", Submit((PAYMENT,), 7, 1))
     node.choose(node.receive(Propose((FIRST_STEP,))))
     assert not fast_path.fits("c", Submit((PAYMENT,), 7, 1))
-
-
-def test_no_poll_is_passive_during_a_restore():
-    node = Node()
-    node.context.releases.executed = RESTORE_GATE_RELEASE
-    node.lead()
-    node.choose(node.receive(Propose((OpenSession("c", 1, 60_000),))))
-    passive = PassiveMessages(node.roles)
-    assert passive.fits(ReadLog(7, 1, waits=True))
-    node.choose(node.receive(Propose((FIRST_STEP,))))
-    assert not passive.fits(ReadLog(7, 1, waits=True))

@@ -478,7 +478,6 @@ def test_commands_and_watches_get_the_same_answers_on_the_fast_path(seed_count):
     """The runs take over two seconds together, and only together reach each rare case."""
     counts = compare_leaders(range(seed_count), is_mixed=True)
     assert all(counts[kind, True] > 100 for kind in ("Call", "Submit", "Command")), counts
-    assert all(counts[kind, True] for kind in ("ReadLog", "LeaderConfirmed")), counts
     assert counts["repeated"] > 10
     assert counts["answered"] > 50
 
@@ -526,8 +525,6 @@ def handlers_of(roles, kind):
         (Propose, {"LogProposer"}),
         (Proposed, {"CatchingUpLearner"}),
         (Accepted, {"CatchingUpLearner", "ThriftyQuorum", "Candidate"}),
-        (ReadLog, {"LogPageHandler", "Demand"}),
-        (LeaderConfirmed, {"QueryHandler"}),
         (Chosen, {"Replica", "LogProposer", "DecisionBroadcaster"}),
         # The broadcaster and Retention look only at entries and digests, and the roles get each such slot.
         (Executed, {"OperationHandler", "LogProposer", "DecisionBroadcaster", "Retention"}),
@@ -546,7 +543,6 @@ def test_the_acceptors_fast_path_accounts_for_every_role_that_it_bypasses():
     node, store = context("a1"), empty_store("a1")
     roles = assemble_acceptor(node, LOG, store, admission_of(node, store, "store-1", has_replica=True))
     assert handlers_of(roles, Accept) == {"Acceptor", "ElectionResponder"}
-    assert handlers_of(roles, ConfirmLeader) == {"Acceptor"}
 
 
 def test_an_acceptor_with_its_fast_path_does_what_one_without_does():
@@ -572,7 +568,6 @@ def test_an_acceptor_with_its_fast_path_does_what_one_without_does():
                 ("n3", THRIFTY_TARGET, Accept(ballot, slot, b"v", slot)),
                 (ballot.node, ACCEPTORS, Prepare(ballot, earlier)),
                 (ballot.node, EVERYONE, Heartbeat(ballot, earlier)),
-                (ballot.node, OTHER_ACCEPTORS, ConfirmLeader(ballot, slot)),
                 ("n3", ACCEPTORS, Probe(slot)),
                 ("n3", ACCEPTORS, AskVotes(earlier, slot)),
                 ("n1", EVERYONE, SnapshotSaved(slot, slot, slot)),
@@ -583,5 +578,4 @@ def test_an_acceptor_with_its_fast_path_does_what_one_without_does():
                 pair.expire(chance.choice(pair.plain.timer_names))
         assert pair.quick.state() == pair.plain.state(), seed
     assert counts["Accept", True] > 800
-    assert counts["ConfirmLeader", True] > 20
     assert all(counts[answer] for answer in ("Accepted", "Nack", "ProbeReply", "Promise", "VotesPage"))
