@@ -201,8 +201,8 @@ class _RestoreCommand(CheckedCommand):
 def restore(*, file: BinaryIO, ids_above: int | None, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Load a backup into a new cluster.
 
-    Reads all data back afterwards and verifies it against FILE. Use - as FILE to read standard input. Start clients
-    only after the restore has finished. --timeout applies to each step.
+    Reads all data back afterwards and verifies it against FILE. Use - as FILE to read standard input. Keep writers
+    away until the restore has begun; clients then wait for its end. --timeout applies to each step.
 
     Exits with 3, without writing anything, if FILE is corrupt or the cluster has other data. After an interruption or
     exit code 5, run the command again to resume. Warns if the original cluster is still running.

@@ -77,7 +77,8 @@ async def parts_of(client, name, work):
     item = await result_of(queue.get())
     locks = [lock, lock.lost, sides, sides.read, sides.write, client.semaphore(name, 2), client.lead(name + "s", work)]
     recipes = [queue, item, client.counter(name), client.ids(name), client.barrier(name, 2), client.party(name)]
-    return [client, client.kv, client.machine("none"), client.producer(), client.stream(name), *locks, *recipes]
+    of_log = [client.producer(), client.stream(name), client.consumer(name)]
+    return [client, client.kv, client.machine("none"), *of_log, *locks, *recipes]
 
 
 async def call_all_methods(subject, values):
