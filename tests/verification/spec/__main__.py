@@ -41,7 +41,8 @@ def main() -> int:
 def _search(name: str, kept: str = "") -> Ended:
     started = time.monotonic()
     config = (SPEC / f"{name}.cfg").read_text(encoding="utf-8")
-    checkpoints = Path(kept) if kept else None
+    # TLC runs in another directory.
+    checkpoints = Path(kept).absolute() if kept else None
     verdict = check(
         _MODULES.get(name, "RedPaxos"),
         config,
