@@ -130,7 +130,7 @@ def exit_code_of(error: Exception) -> ExitCode | None:
             return ExitCode.USAGE
         case NodeFailedError() | StorageError():
             return ExitCode.NODE_STOPPED
-        case RejectedError() if not isinstance(error, NotDoneError):
+        case RejectedError():
             return ExitCode.NO
         case OutcomeUnknownError() | LockLostError():
             return ExitCode.UNKNOWN
