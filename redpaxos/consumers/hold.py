@@ -19,18 +19,23 @@ log = logging.getLogger("redpaxos.consumers")
 
 
 @contextmanager
-def holding_log(store: KeyValueStore, timeout: float) -> Iterator[None]:
-    """Add a consumer at the lowest position during the block. It is ephemeral, so no backup includes it."""
+def holding_log(store: KeyValueStore, timeout: float) -> Iterator[int]:
+    """Add a consumer at the lowest position during the block. It is ephemeral, so no backup includes it.
+
+    Yield the number of keys that were written.
+    """
     key = f"{CONSUMER_PREFIX}backup-{secrets.token_hex(6)}{RECORD}"
+    key_count = 0
     try:
         try:
             consumers = consumers_in(store.items(CONSUMER_PREFIX, timeout=timeout))
             if positions := [each.record.next_revision for each in consumers]:
                 record = Record("", [Shard(min(positions))] * SHARD_COUNT)
                 store.put(key, encode(record), ephemeral=True, timeout=timeout)
+                key_count = 1
         except RedpaxosError as error:  # A cluster that cannot write needs its backup all the more.
             log.warning("retention may trim entries that the consumers in this backup need: %s", str(error))
-        yield
+        yield key_count
     finally:
         with suppress(RedpaxosError):  # The key then ends with its session.
             store.delete(key, timeout=timeout)

@@ -34,6 +34,7 @@ from redpaxos.admin.backup.log import PLACEHOLDER, by_command, remains_of
 from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.machines.kv.hidden import hidden_at
 from redpaxos.paxos.machines.loading import Image
 from redpaxos.paxos.messages.backups import BackupPage, ReadBackup, Section
 from redpaxos.paxos.notes import decode_notes
@@ -61,6 +62,8 @@ class State(ABC):
     unconfirmed_slot_count = 0
     voters: tuple[str, ...] = ()
     votes_left_out: tuple[str, ...] = ()
+    # The ephemeral keys that this backup has written itself, which are no omission.
+    _own_key_count = 0
 
     def __init__(self, node: str, cluster_id: str, *, has_quorum: bool) -> None:
         self.node = node
@@ -77,14 +80,17 @@ class State(ABC):
 
     def saved_keys(self) -> Iterator[KeyRecord]:
         """Yield the keys that are not ephemeral, in the order in which they were created."""
+        hidden = hidden_at(self.moment.release)
         position = 0
+        saved_count = 0
         while position < self.moment.key_count:
             page = self._read(Section.KEYS, position)
             position = page.position
-            self.summary.keys += len(page.keys)
+            saved_count += len(page.keys)
+            self.summary.keys += sum(not key.key.startswith(hidden) for key in page.keys)
             yield from (KeyRecord(*astuple(key)) for key in page.keys)
         # The position counts all keys, including the ephemeral ones that the pages skip.
-        self.summary.ephemeral_keys_left_out = position - self.summary.keys
+        self.summary.ephemeral_keys_left_out = max(0, position - saved_count - self._own_key_count)
 
     def images(self) -> dict[str, Image]:
         """Return the images of the user state machines by name.

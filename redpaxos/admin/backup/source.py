@@ -79,7 +79,7 @@ class Source(State):
         self._acceptors = [other for other in survivors if "acceptor" in other.actors and not other.awaits_admission]
         end_slot = self._confirmed_end(report.node)
         if holds is not None and end_slot is not None and report.consumers:
-            holds.enter_context(holding_log(client.kv, timeout))
+            self._own_key_count = holds.enter_context(holding_log(client.kv, timeout))
             end_slot = self._confirmed_end(report.node)  # The saved positions must not be older than the held one.
         if end_slot is None and needs_quorum:
             advice = f"redpaxos status shows which nodes do not ({thread_of(client).where})"
