@@ -217,7 +217,7 @@ def restore(*, file: BinaryIO, ids_above: int | None, cluster: Cluster, timeout:
         began = time.monotonic()
         has_warning = pool.submit(any, _of_former_cluster(cluster, saved.header))
         is_new = restore_backup(client, saved, ids_above=ids_above, timeout=timeout, progress=progress)
-        warnings = list(restore_warnings(client, saved.header)) if is_new else []
+        warnings = list(restore_warnings(client, saved)) if is_new else []
     if not is_new:
         say("this backup was restored into this cluster before; nothing was changed now, and later writes stay")
     outcome = "restored and verified" if is_new else "already restored"
