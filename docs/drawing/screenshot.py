@@ -1,9 +1,10 @@
 """Take docs/page.png, the picture of the status page: `python -m docs.drawing.screenshot`.
 
-It needs redis-server and Chromium on the PATH. The cluster is temporary, and has a log, two locks and a light load.
+It needs redis-server and Chromium on the PATH. The temporary cluster has a consumer, two locks and a light load.
 """
 
 import json
+import shutil
 import socket
 import subprocess
 import sys
@@ -12,6 +13,7 @@ from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from threading import Thread
 from time import monotonic, sleep
 from typing import Any
 
@@ -58,6 +60,9 @@ class _Tab:
 
 def main() -> None:
     """Start a cluster, and photograph the page of its first node while a client appends."""
+    for program in ("chromium", "redis-server"):
+        if not shutil.which(program):
+            sys.exit(f"{program} is not on the PATH")
     with TemporaryDirectory(ignore_cleanup_errors=True) as directory, ExitStack() as stack:
         # The browser starts first, because its start-up could slow the nodes enough to cause an election.
         tab = _Tab(stack.enter_context(_running(directory, "sh", "-c", _BROWSER)))
@@ -71,6 +76,8 @@ def main() -> None:
             stack.enter_context(_running(directory, sys.executable, "-m", "redpaxos", "node", "run", name, *options))
         cluster = stack.enter_context(redpaxos.connect(url, cluster="demo", timeout=30))
         cluster.propose("opened")
+        for _ in range(2):
+            stack.enter_context(_working(cluster.consumer("shipping")))
 
         tab.call("Emulation.setDeviceMetricsOverride", width=_WIDTH, height=600, deviceScaleFactor=1, mobile=False)
         tab.call("Page.navigate", url=f"http://{page_address}/")
@@ -84,13 +91,24 @@ def main() -> None:
 def _append_orders(cluster: redpaxos.Client, seconds: float) -> None:
     deadline = monotonic() + seconds
     while monotonic() < deadline:
-        cluster.stream("orders").append("placed", "paid")
+        cluster.stream("order/1").append("placed", "paid")
         sleep(0.05)
 
 
 def _free_port() -> int:
     with socket.create_server(("127.0.0.1", 0)) as listener:
         return int(listener.getsockname()[1])
+
+
+@contextmanager
+def _working(consumer: redpaxos.Consumer) -> Iterator[None]:
+    worker = Thread(target=lambda: consumer.run(lambda entry: None, prefix="order/"))
+    worker.start()
+    try:
+        yield
+    finally:
+        consumer.stop()
+        worker.join()
 
 
 @contextmanager

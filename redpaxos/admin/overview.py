@@ -51,6 +51,7 @@ _LOG_NOTE = (
     "Damaged rows are repaired from other nodes; repairs are counted since the node started."
 )
 _NODE_NOTE = (
+    "By default, each node is a proposer, an acceptor and a learner. "
     "Slots: positions in the log. Waiting: requests in flight. "
     "Sync: median and maximum disk sync time in the last minute."
 )
