@@ -215,8 +215,8 @@ class Connection:
         other = f"the id {self.other_cluster.id}" if self.other_cluster.id else "no id"
         return (
             f"only another cluster with this name answers: it has {other}, but this client belongs to "
-            f"{self.cluster_id}; if the cluster was reset or restored from a backup, reconnect or restart the "
-            "program without the old cluster id"
+            f"{self.cluster_id}; if the cluster was reset or restored from a backup, first correct any revisions "
+            "that you have stored, and then reconnect or restart the program without the old cluster id"
         )
 
     def silence(self, what: str) -> NotDoneError:

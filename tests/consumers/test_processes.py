@@ -36,6 +36,21 @@ def test_a_command_handles_entries_with_separate_roles_under_the_acl(tmp_path):
         (status,) = client.consumers()
         assert (status.next_revision, status.workers, status.parked) == (4, [], [])
 
+        script = tmp_path / "saved-on-windows.sh"
+        script.write_bytes(b"#!/bin/sh\r\ncat\r\n")
+        script.chmod(0o755)
+        ran = consumer("run", "billing", "--", str(script))
+        assert ran.returncode == 2
+        assert "line endings" in ran.stderr
+
+        client.propose("kept")
+        client.trim(5, force=True)
+        ran = consumer("run", "billing", "--no-follow", "--", "cat")
+        assert ran.returncode == 3
+        assert "redpaxos consumer del billing" in ran.stderr
+        assert consumer("del", "billing").returncode == 0
+        assert json.loads(consumer("run", "billing", "--no-follow", "--", "cat").stdout)["value"] == "kept"
+
 
 def test_a_consumer_needs_the_upgrade_and_old_clients_see_none_of_its_keys(redis_server, tmp_path, releases):
     with (
