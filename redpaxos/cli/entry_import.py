@@ -57,8 +57,7 @@ def import_entries(path: str, import_id: str | None, cluster: Cluster, timeout: 
                     timeout=timeout,
                     advance=advance,
                 )
-                # Groups must not end where a pipe pauses. An append from an interrupted run may still be chosen, and
-                # it could then follow a shorter group with its predecessor's id.
+                # Groups that ended wherever a pipe pauses would be small, and each costs a round trip.
                 send_complete = partial(importer.flush, keeps_last=True)
                 _send_all(stream if is_file else interruptible(stream, send_complete), importer, limit_bytes)
         except KeyboardInterrupt:

@@ -1,15 +1,26 @@
 """Append entries with their streams and ids, in order and each once.
 
 Consecutive lines form a *group*, which becomes one append. A line with an id begins a group, which also has the rest of
-that line's batch. The other lines form groups that are as large as possible, and whose ids are generated from the
-import's id and the number of such lines so far. One chain of appends (rpc/chains.py) is in flight at a time.
+that line's batch. Other groups get generated ids. One chain of appends (rpc/chains.py) is in flight at a time.
+
+An append of an interrupted run may be chosen much later. It checks only its predecessor's id, which a run with a
+shorter input may have given to fewer lines. Two rules keep such an append from repeating a line:
+
+- A line's id, and the size limit of a group that begins there, do not depend on later lines.
+- A group with a generated id either is limited to one line, or ends its chain. The latter costs a round trip, so it is
+  used only in a long sequence of one stream.
+
+If an input ends inside a batch, a later run appends the rest separately, and a late append can come before that rest.
 
 If the log already has a group's id, its entries are compared with the lines, and the next group begins after them. So a
 run resumes an earlier one, even if that one formed other groups because its input ended.
 """
 
+import hashlib
 from collections.abc import Callable, Sequence
 from itertools import groupby
+
+from msgspec import Struct
 
 from redpaxos.cli.entry_lines import EntryLine
 from redpaxos.cli.exit_codes import say
@@ -26,6 +37,43 @@ from redpaxos.rpc.thread import ClientThread
 
 _CHAIN_LINE_COUNT = 2 * MAX_VALUE_COUNT
 _CHAIN_BYTES = 512 * 1024
+
+
+class _Plan(Struct, gc=False):
+    """A line's number, and the id and the size limit of a group that begins with that line."""
+
+    number: int
+    append_id: str
+    full_count: int
+
+
+class _Planner:
+    """Plans each line from the lines before it, so that all runs agree wherever their inputs end."""
+
+    def __init__(self, generated_prefix: str) -> None:
+        self._prefix = generated_prefix
+        self._batch_digest = ""
+        self._missing_count = 0  # How many lines the current batch still lacks.
+        self._plain_count = 0  # The number of *plain* lines, which have no id and are in no batch.
+        self._stream: str | None = None
+        self._streak_count = 0  # The number of consecutive plain lines of that stream.
+
+    def plan(self, number: int, line: EntryLine) -> _Plan:
+        """Return the plan of the input's next line."""
+        if line.id:
+            self._streak_count = 0
+            self._missing_count = (line.count or 1) - 1
+            if self._missing_count:
+                self._batch_digest = hashlib.sha256(line.id.encode()).hexdigest()[:16]
+            return _Plan(number, line.id, line.count or 1)
+        if self._missing_count:
+            self._missing_count -= 1
+            return _Plan(number, f"{self._prefix}{self._batch_digest}-{self._missing_count}", 1)
+        self._plain_count += 1
+        self._streak_count = self._streak_count + 1 if line.stream == self._stream else 1
+        self._stream = line.stream
+        full_count = MAX_VALUE_COUNT if self._streak_count > MAX_VALUE_COUNT else 1
+        return _Plan(number, f"{self._prefix}{self._plain_count}", full_count)
 
 
 class EntryImporter(Totals):
@@ -46,17 +94,17 @@ class EntryImporter(Totals):
         self._thread = thread
         self._record = record
         self._generated_prefix = f"{import_id}#entry-"
+        self._planner = _Planner(self._generated_prefix)
         self._start_revision = start_revision
         self._is_in_order = True
         self._new_revision = start_revision  # An entry below it was in the log before its line was sent.
         self._limit_bytes = limit_bytes
         self._timeout = timeout
         self._advance = advance
-        # The lines that are not known to be in the log, and their numbers.
+        # The lines that are not known to be in the log, and their plans.
         self._lines: list[EntryLine] = []
-        self._numbers: list[int] = []
+        self._plans: list[_Plan] = []
         self._added_bytes = 0  # Since the last send.
-        self._generated_count = 0  # The number of confirmed lines in groups with generated ids.
         self._awaited_count = 0  # How many lines the first group has in the log, if that is known.
 
     def add(self, number: int, line: EntryLine) -> None:
@@ -65,7 +113,7 @@ class EntryImporter(Totals):
             # An import of the same name generated this id, and this one may generate it for another line.
             line.id = None
         self._lines.append(line)
-        self._numbers.append(number)
+        self._plans.append(self._planner.plan(number, line))
         self._added_bytes += len(line.value)
         if len(self._lines) >= _CHAIN_LINE_COUNT or self._added_bytes >= _CHAIN_BYTES:
             self.flush(keeps_last=True)
@@ -91,23 +139,23 @@ class EntryImporter(Totals):
     def _next_chain(self, *, keeps_last: bool, is_final: bool) -> list[Append]:
         chain: dict[str, Append] = {}
         lines = self._lines
-        generated_count = self._generated_count
         previous_id = ""
         start = 0
         size_bytes = 0
         while start < len(lines) and size_bytes < _CHAIN_BYTES:
             first = lines[start]
-            full_count = (first.count or 1) if first.id else MAX_VALUE_COUNT
+            append_id = self._plans[start].append_id
+            full_count = self._plans[start].full_count
             group = _group_at(lines, start, full_count, self._limit_bytes) if full_count > 1 else [first]
             start += len(group)
             could_grow = start == len(lines) and len(group) < full_count and not is_final
-            append_id = first.id or f"{self._generated_prefix}{generated_count + 1}"
             if (could_grow and (keeps_last or first.id)) or append_id in chain:
                 break
             values = tuple([bytes(line.value) for line in group])
             chain[append_id] = Append(append_id, values, bool(first.count), after=previous_id, parts=_parts_of(group))
             previous_id = append_id
-            generated_count += 0 if first.id else len(group)
+            if full_count > 1 and not first.id:
+                break  # Another run may give this id to more or fewer lines.
             size_bytes += sum(map(len, values))
         return list(chain.values())
 
@@ -125,13 +173,12 @@ class EntryImporter(Totals):
                 break
             if differing := _differing(lines, entries):
                 raise RejectedError(self._difference(start, differing, entries))
-            self._check_order(self._numbers[start], entries[0].revision)
+            self._check_order(self._plans[start].number, entries[0].revision)
             self._count(entries[0].revision, len(lines))
-            self._generated_count += 0 if lines[0].id else len(lines)
             start += len(lines)
             if len(entries) != len(append.values):
                 break  # The later groups begin at the wrong lines, and the leader has not proposed them.
-        del self._lines[:start], self._numbers[:start]
+        del self._lines[:start], self._plans[:start]
 
     def _check_order(self, number: int, revision: int) -> None:
         """Warn of the first line that was in the log before this run, although an earlier line was not."""
@@ -151,18 +198,19 @@ class EntryImporter(Totals):
             self._advance()
 
     def _refusal(self, start: int, outcome: Outcome) -> str:
-        stopped = f"stopped before line {self._numbers[start]}"
+        stopped = f"stopped before line {self._plans[start].number}"
         if outcome.kind is not OutcomeKind.CONFLICT:
             return f"{stopped}: {outcome.reason}"
         index = [line.stream for line in self._lines].index(outcome.stream, start)
+        number = self._plans[index].number
         return (
-            f"line {self._numbers[index]} has version {self._lines[index].version}, but the last version of stream "
+            f"line {number} has version {self._lines[index].version}, but the last version of stream "
             f"{outcome.stream!r} is {outcome.last_version}; {stopped}. A line without a version gets the next one"
         )
 
     def _difference(self, start: int, differing: range, entries: Sequence[Entry]) -> str:
-        first = self._numbers[start + differing[0]]
-        last = self._numbers[start + differing[-1]]
+        first = self._plans[start + differing[0]].number
+        last = self._plans[start + differing[-1]].number
         which = f"line {first}" if first == last else f"one of the lines {first} to {last}"
         advice = "restore the file to resume, or choose another --id for another file"
         if self._lines[start].id:

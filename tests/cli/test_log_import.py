@@ -10,7 +10,9 @@ from click.testing import CliRunner
 from redpaxos.cli import cli
 from redpaxos.cli.options import Cluster
 from redpaxos.client import thread_of
+from redpaxos.errors import OutcomeUnknownError
 from redpaxos.paxos.messages.log import IdPosition
+from redpaxos.rpc.chains import submit_chain
 from redpaxos.testing import LocalCluster
 from tests.helpers.command_line import lines_of
 
@@ -22,6 +24,7 @@ MIXED = [
     {"value": 7, "id": "single"},
     *({"value": 8, "stream": name} for name in "aabab"),
 ]
+LONG = [{"value": 0}] * 1000
 
 
 @pytest.fixture
@@ -89,8 +92,8 @@ def test_the_pauses_of_a_pipe_do_not_change_the_appends(client, monkeypatch):
             return len(line)
 
     monkeypatch.setattr("redpaxos.cli.entry_import.interruptible", lambda *given: io.BufferedReader(Pausing(*given)))
-    assert counts(run("log import - -o json", input='{"value": 1}\n' * 3)) == (3, 0)
-    assert [entry.count for entry in client.log()] == [3, 0, 0]
+    assert counts(run("log import - -o json", input='{"value": 1}\n' * 1003)) == (1003, 0)
+    assert [entry.count for entry in client.log(1001)] == [3, 0, 0]
 
 
 def test_a_long_file_is_split_at_the_limits(client):
@@ -100,11 +103,44 @@ def test_a_long_file_is_split_at_the_limits(client):
     assert has_exactly(client, lines)
 
 
-def test_trimmed_lines_are_still_compared(client):
-    imported(MIXED[:3])
-    client.trim(4)
-    assert imported([MIXED[0], {"value": "changed"}, *MIXED[2:]]).exit_code == 3
-    assert counts(imported(MIXED)) == (10, 3)
+@pytest.mark.parametrize("before", [[], LONG], ids=["single", "grouped"])
+def test_trimmed_lines_are_still_compared(client, before):
+    imported(before + MIXED[:3])
+    client.trim(len(before) + 4)
+    assert imported([*before, MIXED[0], {"value": "changed"}, *MIXED[2:]]).exit_code == 3
+    assert counts(imported(before + MIXED)) == (10, len(before) + 3)
+
+
+def import_around_late_appends(client, monkeypatch, lines, end):
+    """Hold back a run's first chain until another run has imported `end` lines, and then resume."""
+    held = []
+
+    async def hold(_engine, chain, _timeout):
+        held.extend(chain)
+        raise OutcomeUnknownError("the leader changed", "")
+
+    with monkeypatch.context() as patch:
+        patch.setattr("redpaxos.cli.entry_importer.submit_chain", hold)
+        assert imported(lines).exit_code == 5
+    assert counts(imported(lines[:end])) == (end, 0)
+    thread = thread_of(client)
+    for append in held:  # One by one, because a leader that recovers a slot does not check its chain.
+        thread.run(submit_chain, thread.engine, [append], 60)
+    assert sum(counts(imported(lines))) == len(lines)
+
+
+@pytest.mark.parametrize("end", range(1, 10))
+def test_late_appends_of_a_run_with_a_longer_input_repeat_and_reorder_nothing(client, monkeypatch, end):
+    monkeypatch.setattr("redpaxos.cli.entry_importer.MAX_VALUE_COUNT", 3)
+    lines = [{"value": number, "stream": name} for number, name in enumerate("abaaaaaaba")]
+    import_around_late_appends(client, monkeypatch, lines, end)
+    assert has_exactly(client, lines)
+
+
+def test_late_appends_repeat_nothing_after_an_input_that_ends_inside_a_batch(client, monkeypatch):
+    lines = [{"value": 0, "id": "batch", "count": 3}, *({"value": number} for number in range(1, 6))]
+    import_around_late_appends(client, monkeypatch, lines, 1)
+    assert sorted(entry.value for entry in client.log()) == list(range(6))
 
 
 def test_nothing_is_appended_once_imported_ids_have_expired(client, monkeypatch):
