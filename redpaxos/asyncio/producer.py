@@ -49,7 +49,8 @@ class Producer(AsyncWrapper[producer.Producer]):
         self._send_lock = asyncio.Lock()  # Preserves the order of the tasks that wait for buffer space.
         # The futures that were returned to the caller, in completion order.
         self._futures: deque[_EntryFuture] = deque()
-        wrapped._queue.has_waiter = partial(_has_waiter, self._futures)  # noqa: SLF001 - the producer that this wraps.
+        if queue := getattr(wrapped, "_queue", None):  # A mock of the producer may have none.
+            queue.has_waiter = partial(_has_waiter, self._futures)
         self._is_waking = False  # Whether the loop was asked to call _copy_outcomes(), and has not done so yet.
 
     @property

@@ -180,12 +180,9 @@ class Producer(Described):
         It does not wait for the comparison of resent, trimmed values whose digest also covers values that are not sent
         yet. If one of them differs, its future and a later call raise IdUsedError, and nothing more is appended.
         """
-        self._flush(is_closing=False)
-
-    def _flush(self, *, is_closing: bool) -> None:
         self._thread.check_process()
         flushed: Reply[None] = Reply()
-        self._thread.post(partial(self._queue.notify_flushed, is_closing=is_closing), flushed, reply=flushed)
+        self._thread.post(partial(self._queue.notify_flushed, is_closing=self._is_closed), flushed, reply=flushed)
         with suppress(NotDoneError):  # The client has shut down, and has already completed every future.
             self._thread.result_of(flushed)
         self._raise_failure()
@@ -197,7 +194,7 @@ class Producer(Described):
         self._is_closed = True
         try:
             try:
-                self._flush(is_closing=True)
+                self.flush()
             except Exception:
                 self._release_id()
                 raise
