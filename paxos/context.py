@@ -69,6 +69,8 @@ class NodeContext(Struct, frozen=True):
     is_in_memory: bool = False
     # The state machines that the cluster uses and this node lacks. If there are any, its replica stays without state.
     missing_machines: tuple[str, ...] = ()
+    # If the cluster may have abandoned those machines, the slot after their last known call; otherwise 0.
+    abandoned_end: int = 0
 
     @property
     def first_number(self) -> int:

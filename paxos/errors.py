@@ -130,11 +130,15 @@ class MachineError(PaxosError):
 
 
 class MissingMachineError(PaxosError):
-    """The log or the snapshot uses state machines that this node was not given. `names` lists them."""
+    """The log or the snapshot uses state machines that this node was not given. `names` lists them.
 
-    def __init__(self, names: tuple[str, ...]) -> None:
+    If the cluster may have abandoned them, `abandoned_end` is the slot after their last known call. Otherwise it is 0.
+    """
+
+    def __init__(self, names: tuple[str, ...], abandoned_end: int = 0) -> None:
         super().__init__(names)
         self.names = names
+        self.abandoned_end = abandoned_end
 
     def __str__(self) -> str:
         return f"it {describe_missing(self.names)}"

@@ -5,7 +5,8 @@ stops before that slot has any effect (replica.py), and never has a digest, snap
 
 Nodes before release 9 continued instead, so a whole cluster may have abandoned a machine. A replay accepts a skipped
 call if a later digest in the log shows that the majority skipped it too. A cluster with one replica has no
-digests, so a replay also accepts a call after which this node may have led without the machine (snapshots.py).
+digests, so a replay also accepts a call after which this node may have led without the machine (snapshots.py). Any
+other replica, such as a new one, copies the state of a leader that has skipped the call too (snapshot_transfer.py).
 """
 
 from collections.abc import Iterable
@@ -34,6 +35,9 @@ class MachineUse:
         self.called_slot: int | None = None
         # The majority's digests in the log cover the slots below this one.
         self._confirmed_end = 0
+        # Whether the cluster's release lets a node lead without a machine, and did so at every skipped call.
+        self.allows_abandoning = True
+        self._may_be_abandoned = True
 
     def record_call(self, machine: str, slot: int, *, is_missing: bool) -> None:
         """Record that a slot calls a user-defined machine."""
@@ -45,6 +49,7 @@ class MachineUse:
     def record_skipped(self, machine: str, slot: int) -> None:
         """Record that a slot calls or loads a machine that this replica lacks."""
         self.skipped[machine] = slot
+        self._may_be_abandoned = self.allows_abandoning
         if len(self.missing) < _MISSING_COUNT:
             self.missing[machine] = None
 
@@ -62,7 +67,8 @@ class MachineUse:
     def require_complete(self) -> None:
         """Raise MissingMachineError if this replica has skipped a call that other replicas may have executed."""
         if self.skipped:
-            raise MissingMachineError(tuple(sorted(self.skipped)))
+            abandoned_end = max(self.skipped.values()) + 1 if self._may_be_abandoned else 0
+            raise MissingMachineError(tuple(sorted(self.skipped)), abandoned_end)
 
     def record_confirmed(self, slot: int) -> None:
         """Record that the log contains the majority's digest for this slot."""

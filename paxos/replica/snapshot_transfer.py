@@ -19,6 +19,7 @@ from msgspec import Struct
 
 from redpaxos.paxos.context import CycleTime, NodeContext
 from redpaxos.paxos.effects import LEARNERS, NOTHING, Effects, Send, StartTimer, sending, sending_local
+from redpaxos.paxos.errors import MissingMachineError
 from redpaxos.paxos.messages.local import Begin, Executed, Expired, MissingState, Restored, SlotsSkipped
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
@@ -197,7 +198,7 @@ class SnapshotTransfer:
                 return self._ask() if message.timer == ASK and self._last is None else NOTHING
             case SlotsSkipped():
                 # The log now starts at a later slot. Its end has also advanced, so the last part may be ready to store.
-                self._from_slot = message.end_slot
+                self._from_slot = max(self._from_slot, message.end_slot)
                 if self._copier is None or self._copier.slot >= self._from_slot:
                     return self._complete()
                 # The snapshot that is being copied no longer reaches the log.
@@ -312,3 +313,38 @@ class SnapshotTransfer:
             return NOTHING
         self._last = None
         return Effects(save=(part,), send_local=(Restored(part.slot, self._source),))
+
+
+class LeaderSnapshotTransfer(SnapshotTransfer):
+    """Copies the leader's snapshot, if it shows that the cluster has abandoned the machines that this node lacks.
+
+    Otherwise this raises MissingMachineError. Another follower's snapshot proves nothing, because that node may merely
+    have the same wrong configuration (machine_use.py).
+    """
+
+    handles = (*SnapshotTransfer.handles, Heartbeat)
+
+    def __init__(self, context: NodeContext, store_reader: StoreReader, replica: Replica) -> None:
+        super().__init__(context, store_reader, replica)
+        self._from_slot = max(self._from_slot, context.abandoned_end)
+        self._leader = ""
+
+    def handle(self, source: str, message: SnapshotTransferMessage | Heartbeat) -> Effects:
+        """Begin the transfer at the first heartbeat."""
+        if not isinstance(message, Heartbeat):
+            return super().handle(source, message)
+        has_begun = bool(self._leader)
+        self._leader = source
+        if has_begun:
+            return NOTHING
+        # The log may have further calls, which the snapshot must cover too.
+        self._from_slot = max(self._from_slot, message.chosen_through)
+        return self._ask()
+
+    def _may_accept(self, source: str, page: SnapshotPage) -> bool:
+        return source == self._leader and super()._may_accept(source, page)
+
+    def _is_incomplete(self, part: SnapshotPart) -> bool:
+        if part.number == 0 and (used := set(self._missing_machines).difference(skipped_machines(part.content))):
+            raise MissingMachineError(tuple(sorted(used)))
+        return super()._is_incomplete(part)

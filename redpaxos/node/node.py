@@ -416,6 +416,9 @@ class Node:
                 return
             if ended.has_closed_stores:
                 self._close_incarnation()
+                if ended.abandoned_end:
+                    # The node may have copied a snapshot that needs no further machine.
+                    self._make_incarnation = partial(self._make_incarnation, missing_machines=(), abandoned_end=0)
                 self._start_incarnation(ended.next_membership)
             else:
                 self._stopping.wait(_POLL_SECONDS)  # An actor that is blocked on its disk must not delay stop().
@@ -423,7 +426,6 @@ class Node:
     def _recover(self, error: Exception) -> None:
         """Prepare to enter standby, to rejoin or to vote without state, or re-raise the error."""
         reason = reason_of(error)
-        is_needed = self._incarnation is not None and self._incarnation.is_one_of_several_voters
         if self._standby.tries_again_after(error):
             self._release_resources()
             self._end_failure("is on standby")
@@ -434,16 +436,26 @@ class Node:
             if self._joiner.is_behind(error):
                 self._set_aside(error)
             self._joiner.note_refusal(error)
-        elif isinstance(reason, MissingMachineError) and is_needed:
+        elif isinstance(reason, MissingMachineError) and self._may_continue_after(reason):
             self._continue_without_state(reason)
         else:
             raise error
 
+    def _may_continue_after(self, reason: MissingMachineError) -> bool:
+        """Return whether others need this node's votes, or a leader may have a state without the missing machines."""
+        if "acceptor" not in self.config.roles:
+            return reason.abandoned_end > 0
+        return self._incarnation is not None and self._incarnation.is_one_of_several_voters
+
     def _continue_without_state(self, reason: MissingMachineError) -> None:
-        """Make all later incarnations vote and store the log without executing it."""
+        """Make the later incarnations vote and store the log without executing it."""
         self._close_incarnation()
-        self._make_incarnation = partial(self._make_incarnation, missing_machines=reason.names)
+        self._make_incarnation = partial(
+            self._make_incarnation, missing_machines=reason.names, abandoned_end=reason.abandoned_end
+        )
         line = "node %s restarts without state, and votes but cannot lead, because %s"
+        if reason.abandoned_end:
+            line = "node %s restarts without state, and copies it if the leader lacks the same machines; otherwise %s"
         _log.error(line, self.config.name, reason, extra={"event": "machine_missing"})
 
     def _set_aside(self, error: Exception) -> None:

@@ -13,6 +13,7 @@ from redpaxos.admin.health import Health
 from redpaxos.admin.replicas import complete_copies
 from redpaxos.errors import NodeFailedError, NotDoneError, RejectedError
 from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.paxos.replica.machine_use import MachineUse
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
 from tests.helpers.cluster import DEADLINE_SECONDS, eventually
@@ -24,6 +25,7 @@ pytestmark = [pytest.mark.server, pytest.mark.slow]
 MEMBERS = ("n1", "n2", "n3")
 MACHINES = (("sum", Sum), ("lottery", Lottery))
 SETTINGS = Settings(audit_seconds=0.05, snapshot_bytes=20_000, kept_log_bytes=20_000)
+BEFORE_UPGRADE = Settings(max_cluster_version=8, audit_seconds=600)
 LACKS = "lacks the state machine 'sum'"
 
 
@@ -37,13 +39,13 @@ class Site:
         self.client = stack.enter_context(redpaxos.connect(url, cluster=directory.name, timeout=DEADLINE_SECONDS))
         self.sum = self.client.machine("sum")
 
-    def start(self, *names, machines=MACHINES, **options):
+    def start(self, *names, machines=MACHINES, settings=SETTINGS, **options):
         """Start or restart these nodes."""
         for name in names:
             if name in self.nodes:
                 self.nodes[name].leave()
                 self.nodes[name].release_stores()
-            config = NodeConfig(name, self.directory.name, self.members, settings=SETTINGS, **options)
+            config = NodeConfig(name, self.directory.name, self.members, settings=settings, **options)
             stores = disk_stores(self.directory / name, config)
             self.nodes[name] = Node(config, lambda: open_transport(self.url), stores, machines=machines)
             self.stack.callback(self.nodes[name].stop)
@@ -179,3 +181,35 @@ def test_an_unused_machine_is_added_and_dropped_host_by_host(make_site, caplog):
     site.sum.call(b"5")
     assert [site.sum.ask(b"", node=name) for name in MEMBERS] == [b"5"] * 3
     assert "lacks the" not in caplog.text
+
+
+@pytest.mark.parametrize(("name", "options"), [("n3", {}), ("x1", {"roles": ("learner",)})])
+def test_a_replica_catches_up_with_a_cluster_that_abandoned_a_machine(make_site, monkeypatch, name, options):
+    site = make_site()
+    site.start(*MEMBERS, settings=BEFORE_UPGRADE)
+    site.client.kv.put("key", "old")
+    assert site.client.kv.get("key", node="n3").value == b"old"
+    site.nodes["n3"].leave()
+    site.sum.call(b"5")
+    with monkeypatch.context() as patch:
+        # Like release 8, these nodes skip the call, and save a snapshot without the machine.
+        patch.setattr(MachineUse, "require_complete", lambda use: use.skipped.clear())
+        site.start("n1", "n2", machines=(), settings=BEFORE_UPGRADE)
+        site.client.kv.put("key", "new")
+        assert [site.client.kv.get("key", node=each).value for each in ("n1", "n2")] == [b"new"] * 2
+    for _ in range(2):
+        site.start(name, machines=(), **options)
+        assert site.client.kv.get("key", node=name).value == b"new"
+
+
+def test_a_machine_that_was_called_before_the_upgrade_is_needed_if_the_leader_has_it(make_site, caplog):
+    site = make_site()
+    site.start(*MEMBERS, settings=BEFORE_UPGRADE)
+    site.sum.call(b"5")
+    site.start("n3", machines=())
+    site.start("x1", machines=(), roles=("learner",))
+    with pytest.raises(NodeFailedError, match=LACKS):
+        site.nodes["x1"].wait(DEADLINE_SECONDS)
+    eventually(lambda: "n3 restarts without state, and votes" in caplog.text)
+    site.start("n3")
+    assert site.sum.ask(b"", node="n3") == b"5"

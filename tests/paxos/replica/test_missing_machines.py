@@ -127,3 +127,10 @@ def test_a_snapshot_lists_a_bounded_number_of_skipped_machines():
         executor.use.record_skipped(str(number), slot=0)
     assert len(skipped_machines(next(executor.snapshot(0)))) == 1000
     assert executor.use.has_missed("1000")
+
+
+@pytest.mark.parametrize(("actions", "abandoned_end"), [((CALL, Upgrade(9)), 2), ((Upgrade(9), CALL), 0)])
+def test_only_a_call_before_release_9_may_have_been_abandoned(actions, abandoned_end):
+    with pytest.raises(MissingMachineError) as raised:
+        replayed(START, actions)
+    assert raised.value.abandoned_end == abandoned_end

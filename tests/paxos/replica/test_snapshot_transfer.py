@@ -454,3 +454,35 @@ def test_an_answer_has_as_many_pages_as_fit_but_one_page_if_all_replicas_were_as
         if isinstance(send.message, SnapshotPage)
     ]
     assert sum(sizes[:-1]) < 250 <= sum(sizes)
+
+
+def transfer_without_sum(store_reader, chosen_through):
+    """The transfer of a node that has met an old call to a machine that it lacks, and its request. a3 leads."""
+    lacking = replace(context("a1"), missing_machines=("sum",), abandoned_end=5)
+    transfer = transfer_of(assemble_learner(lacking, LOG, store_reader))
+    assert transfer.handle("a1", Begin()) is NOTHING
+    (request,) = transfer.handle("a3", Heartbeat(FIRST, chosen_through)).send
+    assert transfer.handle("a3", Heartbeat(FIRST, chosen_through + 1)) is NOTHING
+    return transfer, request.message
+
+
+def first_page(request, *skipped):
+    other = Other()
+    replica_of(other.role_group).executor.use.missing = dict.fromkeys(skipped)
+    other.save()
+    return other.answer(request).send[0].message
+
+
+@pytest.mark.parametrize(("chosen_through", "from_slot"), [(0, 5), (6, 6)])
+def test_only_the_leaders_snapshot_shows_that_a_machine_is_abandoned(store_reader, chosen_through, from_slot):
+    transfer, request = transfer_without_sum(store_reader, chosen_through)
+    assert request == AskSnapshot(from_slot)
+    assert transfer.handle("a2", first_page(request, "sum")) is NOTHING
+    assert transfer.handle("a3", first_page(request, "sum")).save
+
+
+def test_a_machine_whose_calls_the_leader_has_executed_is_needed(store_reader):
+    transfer, request = transfer_without_sum(store_reader, SLOT_COUNT)
+    with pytest.raises(MissingMachineError, match="'sum'") as raised:
+        transfer.handle("a3", first_page(request, "other"))
+    assert not raised.value.abandoned_end
