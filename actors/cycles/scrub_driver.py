@@ -60,13 +60,16 @@ class ScrubDriver:
                 assert_never(message)
 
     def _is_obsolete_vote(self, source: str, request: AskCopy) -> bool:
-        """Return whether this node's acceptor asks for a vote that it has missed the permission to delete.
+        """Return whether an acceptor asks for a vote that it has missed the permission to delete.
 
-        The other nodes may have deleted all copies, and an idle log gives no occasion to repeat that permission.
+        The other nodes may have deleted all copies, and an idle log gives no occasion to repeat that permission. Another
+        node's acceptor needs this node's report too, because the permission depends on the number of known snapshots.
         """
-        is_own = self._store == "log" and source == self._wiring.context.node and request.group == LOG
-        is_for_acceptor = Damage("learned", LOG, request.slot) not in self._repair.damaged
-        return is_own and is_for_acceptor and request.slot < self._wiring.storage.truncated(LOG)
+        if self._store != "log" or request.group != LOG:
+            return False
+        is_own = source == self._wiring.context.node
+        is_own_vote = is_own and Damage("learned", LOG, request.slot) not in self._repair.damaged
+        return (is_own_vote or request.wants_vote) and request.slot < self._wiring.storage.truncated(LOG)
 
     def note(self, event: DamageFound | DamageRepaired) -> None:
         """Log a damaged row and start its repair, or log that a row was repaired."""

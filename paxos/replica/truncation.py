@@ -18,7 +18,8 @@ even in an idle cluster. Each node saves a snapshot, and repeats its report unti
 member then copies the state and runs no old calls.
 
 The slots before a compaction (compaction.py) are deleted in the same way, because executing them would load the deleted
-state back into memory. Both kinds of slot are *obsolete*.
+state back into memory. Both kinds of slot are *obsolete*. So are the slots that a repair has truncated ahead of this
+role, once an acceptor has a damaged vote that it can only delete (paxos/scrub/repair.py).
 """
 
 from typing import get_args
@@ -73,7 +74,10 @@ class Truncation(Observing):
         self._kept_bytes = context.settings.kept_log_bytes
         # The replica's last position when truncation was last considered.
         self._last_position = replica.snapshots.log_positions[-1]
+        self._store_reader = store_reader
         self._truncated_slot = store_reader.truncated(replica.group)
+        # A repair has truncated the store below this slot.
+        self._repaired_end = 0
         # The last report that this node sent. If it is lost, the next one supersedes it.
         self._last_sent: SnapshotSaved | None = None
         self._sent_at_milliseconds = context.time.milliseconds
@@ -84,7 +88,8 @@ class Truncation(Observing):
     @property
     def _obsolete_end(self) -> int:
         """The slot below which all slots are obsolete."""
-        return max(self._replica.executor.conversions.old_calls_end, self._replica.executor.compacted_end)
+        executor = self._replica.executor
+        return max(executor.conversions.old_calls_end, executor.compacted_end, self._repaired_end)
 
     def handle(self, source: str, message: TruncationMessage) -> Effects:
         """Record the snapshots of other nodes, and truncate the log when the replica reaches a truncation point."""
@@ -98,7 +103,7 @@ class Truncation(Observing):
             return sending(source, self._report()) if message.first_slot < self._truncated_slot else NOTHING
         if isinstance(message, Expired):
             if message.timer == REPORT:
-                return self._repeat_report()
+                return self._report_for_repair()
             return self._truncate_obsolete() if message.timer == OBSOLETE else NOTHING
         effects = NOTHING
         # The timer must run as long as obsolete slots remain.
@@ -120,6 +125,15 @@ class Truncation(Observing):
         """Truncate if possible, and report the snapshot even if nothing has changed."""
         self._last_sent = None
         return self._truncate()
+
+    def _report_for_repair(self) -> Effects:
+        """Repeat the report for an acceptor with a damaged vote, and catch up with the truncation of the store."""
+        stored_end = self._store_reader.truncated(self._group)
+        if stored_end <= self._truncated_slot:
+            return self._repeat_report()
+        self._repaired_end = stored_end
+        self._pause_seconds = _FIRST_PAUSE_SECONDS
+        return self._truncate_obsolete()
 
     def _record_report(self, source: str, message: SnapshotSaved) -> Effects:
         """Record another node's snapshot.

@@ -8,8 +8,8 @@ repair keeps retrying.
 
 A learned row takes a purged copy, or is deleted as on the other node, only once its own log is trimmed as far. A
 compacted row may have to wait for a compacted copy. A replica that cannot replay a row has no state until the repair. A
-log that takes a reduced copy is truncated past that slot. A damaged vote whose value is left only in reduced form waits
-for its own truncation.
+log that takes a reduced copy is truncated past that slot. A damaged vote whose value is left only in reduced form is
+deleted instead: its request makes the replicas report their snapshots again, which lets the acceptor truncate.
 """
 
 import zlib

@@ -34,3 +34,9 @@ def test_reduced_slots_are_written_fetched_and_used_in_repairs():
 def test_the_runs_catch_a_mutant(name):
     with mutated(BY_NAME[name]):
         assert any(run_checked(seed)[0].violation for seed in range(60))
+
+
+@pytest.mark.parametrize("seed", [79, 331, 475, 547])
+def test_an_idle_cluster_deletes_a_damaged_vote_whose_slot_is_reduced(seed):
+    result, _ = run_checked(seed)
+    assert result.violation is None, result.report()

@@ -159,9 +159,9 @@ class LatentDamage:
     def _awaits_truncation(self, damaged: SimulatedNode, row: Damage) -> bool:
         """Return whether the row is a vote whose value every other running node has discarded after truncating it.
 
-        Like a vote in a slot that they have deleted, it stays until its own acceptor truncates the slot.
+        Its acceptor must delete it, unless a node is down, which may leave too few snapshots to allow that.
         """
-        if row.kind != "vote":
+        if row.kind != "vote" or all(node.is_up for node in self._nodes.values()):
             return False
         others = [node for node in self._nodes.values() if node is not damaged and node.is_up]
         learned = []

@@ -20,3 +20,13 @@ def test_a_replica_repeats_its_report_if_its_own_acceptor_asks_for_a_truncated_s
     driver = ScrubDriver(wiring, "log", lambda _, effects: collected.append(effects), lambda: None)
     driver.receive(source, AskCopy(LOG, slot))
     assert (REPORT_AGAIN in collected) == is_repeated
+
+
+@pytest.mark.parametrize(("kind", "slot", "is_repeated"), [("log", 4, True), ("log", 5, False), ("acceptor", 4, False)])
+def test_a_replica_repeats_its_report_if_any_acceptor_looks_for_a_vote_in_a_truncated_slot(kind, slot, is_repeated):
+    store, collected = empty_store("a1"), []
+    store.write([Truncated(LOG, 5)], sync=True)
+    wiring = SimpleNamespace(context=context("a1"), storage=store)
+    driver = ScrubDriver(wiring, kind, lambda _, effects: collected.append(effects), lambda: None)
+    driver.receive("a2", AskCopy(LOG, slot, wants_vote=True))
+    assert (REPORT_AGAIN in collected) == is_repeated

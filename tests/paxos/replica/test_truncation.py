@@ -39,6 +39,7 @@ class Node:
         store_reader.write([Truncated(LOG, begins_at)], sync=True)
         node_context = replace(context(name, names, settings), is_in_memory=is_in_memory)
         self.time = node_context.time
+        self.store = store_reader
         self.truncation = Truncation(node_context, store_reader, cast("Replica", self.state))
 
     def report(self, source: str, saved_slot: int) -> None:
@@ -319,3 +320,17 @@ def test_the_report_is_repeated_for_an_acceptor_that_has_missed_it() -> None:
     node.report("a2", 9)
     assert node.execute(3)[-1] == truncates(2, 2)
     assert node.truncation.handle("a1", Expired(REPORT)) == reports(2, 2)
+
+
+def test_the_acceptor_follows_a_truncation_by_a_repair_once_snapshots_cover_it():
+    node = Node(kept_slots=100)
+    node.execute(5, saves=False)
+    node.report("a2", 5)
+    node.store.write([Truncated(LOG, 3)], sync=True)
+    node.snapshots.saved_slot = 0
+    node.state.begin_saving = lambda: Effects(save=("part",))
+    waiting = node.truncation.handle("a1", Expired(REPORT))
+    assert (waiting.save, waiting.send) == (("part",), ())
+    node.snapshots.saved_slot = 5
+    node.snapshots.durable_slot = 5
+    assert node.truncation.handle("a1", Expired(OBSOLETE)) == truncates(5, 3)
