@@ -62,8 +62,8 @@ class ScrubDriver:
     def _is_obsolete_vote(self, source: str, request: AskCopy) -> bool:
         """Return whether an acceptor asks for a vote that it has missed the permission to delete.
 
-        The other nodes may have deleted all copies, and an idle log gives no occasion to repeat that permission. Another
-        node's acceptor needs this node's report too, because the permission depends on the number of known snapshots.
+        The other nodes may have deleted all copies, and an idle log gives no occasion to repeat that permission.
+        Other nodes' acceptors need this node's report too, because the permission depends on the known snapshots.
         """
         if self._store != "log" or request.group != LOG:
             return False

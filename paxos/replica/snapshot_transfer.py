@@ -345,6 +345,6 @@ class LeaderSnapshotTransfer(SnapshotTransfer):
         return source == self._leader and super()._may_accept(source, page)
 
     def _is_incomplete(self, part: SnapshotPart) -> bool:
-        if part.number == 0 and (used := set(self._missing_machines).difference(skipped_machines(part.content))):
-            raise MissingMachineError(tuple(sorted(used)))
+        if part.number == 0 and not set(self._missing_machines).issubset(skipped_machines(part.content)):
+            raise MissingMachineError(self._missing_machines)
         return super()._is_incomplete(part)
