@@ -48,6 +48,8 @@ NEXT_PAGE = "next-page"
 """The name of the timer for the pause between two pages."""
 
 _NODES_AHEAD_COUNT = 8
+# After this many timeouts at one slot, a learner that lacks only the numbering sends the value to the others.
+_OFFER_TIMEOUT_COUNT = 4
 
 
 class CatchingUpLearner(Learner):
@@ -71,6 +73,8 @@ class CatchingUpLearner(Learner):
         self._dropped_end = 0
         # The number of requests sent so far. It selects the next node to ask.
         self._asked_count = 0
+        # The number of consecutive timeouts without a new slot.
+        self._timeout_count = 0
         # The value of `next_slot` when the running catch-up timer was started; -1 while none runs.
         self._waiting_at = -1
         # Whether a page has arrived and the next one is expected. A busy node may be slow to send it.
@@ -181,7 +185,21 @@ class CatchingUpLearner(Learner):
         is_stuck = is_behind and self.next_slot == self._waiting_at
         self._waiting_at = -1
         request = self._ask_next() if is_stuck else NOTHING
+        self._timeout_count = self._timeout_count + 1 if request.send else 0
+        if self._timeout_count >= _OFFER_TIMEOUT_COUNT:
+            request += self._offer_next()
         return request + self._wait_if_behind()
+
+    def _offer_next(self) -> Effects:
+        """Send the next slot's chosen value to all learners, if this one knows it and waits for its numbering.
+
+        The only stored copy may be damaged. A replica with state can number the value, and then repair that copy.
+        """
+        tally = self._tallies.get(self.next_slot)
+        if tally is None or not self._needs_numbering():
+            return NOTHING
+        chosen = [(ballot, value) for ballot, value in tally.values.items() if ballot in tally.won | tally.decided]
+        return sending(LEARNERS, ChosenPage(self.next_slot, (max(chosen),), self.next_slot + 1)) if chosen else NOTHING
 
     def _ask_next(self) -> Effects:
         """Ask the next of the nodes that are ahead. After the last of them, ask the acceptors.
@@ -264,6 +282,7 @@ class CatchingUpLearner(Learner):
         # The page contained no new slot, so the next request is left to the catch-up timer.
         if self.next_slot == former_next_slot:
             return effects + self._note_chosen_end(source, page.end)
+        self._timeout_count = 0
         return effects + self._continue_fetching(source, page.end)
 
     def _learn_from(self, page: ChosenPage) -> Effects:

@@ -40,3 +40,8 @@ def test_the_runs_catch_a_mutant(name):
 def test_an_idle_cluster_deletes_a_damaged_vote_whose_slot_is_reduced(seed):
     result, _ = run_checked(seed)
     assert result.violation is None, result.report()
+
+
+def test_followers_pass_a_damaged_row_whose_value_only_a_replica_without_state_has_received():
+    result, _ = run_checked(1213)
+    assert result.violation is None, result.report()

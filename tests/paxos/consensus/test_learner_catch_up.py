@@ -2,7 +2,7 @@
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, NEXT_PAGE, CatchingUpLearner
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, sending, sending_local
+from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, Proposed, SlotsSkipped
 from redpaxos.paxos.messages.replicas import SnapshotPage
@@ -340,3 +340,21 @@ def test_a_learner_without_state_skips_truncated_slots() -> None:
     assert effects.persist == (Truncated(LOG, 4),)
     assert effects.send_local == (SlotsSkipped(2), Chosen(2, FIRST, VALUE), SlotsSkipped(4), Chosen(4, FIRST, VALUE))
     assert learner.next_slot == 5
+
+
+def test_a_learner_that_gets_no_numbering_offers_the_value_once_it_knows_that_it_is_chosen() -> None:
+    upgraded = context("n9")
+    upgraded.releases.cluster = 9
+    learner = CatchingUpLearner(LOG, upgraded, empty_store("n9"), skips_truncated=True)
+
+    def offers():
+        sends = [send for _ in range(4) for send in learner.handle("n9", Expired(CATCH_UP)).send]
+        return {send for send in sends if isinstance(send.message, ChosenPage)}
+
+    learner.handle("p1", LEADER_KNOWS_FIVE)
+    for acceptor in ("a1", "a2"):
+        assert not offers()
+        assert not learner.handle(acceptor, VotesPage((Vote(0, FIRST, VALUE),))).send_local
+    page = ChosenPage(0, ((FIRST, VALUE),), 1)
+    assert offers() == {Send(LEARNERS, page)}
+    assert new_learner("n8").handle("n9", page).send_local == chosen_slots(0, 1)
