@@ -345,6 +345,8 @@ class LeaderSnapshotTransfer(SnapshotTransfer):
         return source == self._leader and super()._may_accept(source, page)
 
     def _is_incomplete(self, part: SnapshotPart) -> bool:
-        if part.number == 0 and not set(self._missing_machines).issubset(skipped_machines(part.content)):
+        """Raise instead of returning True, because the leader is the only source."""
+        is_needed = part.number == 0 and not set(self._missing_machines).issubset(skipped_machines(part.content))
+        if is_needed or super()._is_incomplete(part):
             raise MissingMachineError(self._missing_machines)
-        return super()._is_incomplete(part)
+        return False

@@ -11,11 +11,19 @@ from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer
 from redpaxos.paxos.errors import InvariantViolation, MissingMachineError, NoMajorityDigestError, RestoreFailedError
 from redpaxos.paxos.releases import MISSING_MACHINE_RELEASE
-from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.replica.executor import Executor, skipped_machines
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon
-from redpaxos.paxos.storage.snapshot import LogPosition, Origin, SnapshotWriter, Verdict, check_snapshot, origin_of
+from redpaxos.paxos.storage.snapshot import (
+    LogPosition,
+    Origin,
+    SnapshotPart,
+    SnapshotWriter,
+    Verdict,
+    check_snapshot,
+    origin_of,
+)
 from redpaxos.paxos.values import ClassChange
 
 SAVE = "save"
@@ -192,11 +200,22 @@ class Snapshots:
             own_term_slot = self._replay(executor, end_slot)
         except NoMajorityDigestError:
             # A missing machine explains the difference, and is no reason to distrust the snapshot.
-            executor.use.require_complete()
+            self._require_complete(executor, verdict, restore_error)
             raise
         problem = self._accept_abandoned(executor, verdict, own_term_slot) if executor.use.skipped else ""
-        executor.use.require_complete()
+        self._require_complete(executor, verdict, restore_error)
         return Restart(has_state=True, problem=problem or verdict.problem)
+
+    def _require_complete(self, executor: Executor, verdict: Verdict, restore_error: str) -> None:
+        """Raise if the replay has skipped a call. If the snapshot has skipped it too, raise why that is unusable."""
+        first_part = self._first_part() if executor.use.skipped else None
+        if first_part is not None and set(executor.use.skipped).issubset(skipped_machines(first_part.content)):
+            # Another copy of the leader's snapshot would fail in the same way.
+            if verdict.lacks_machines:
+                raise MissingMachineError(verdict.missing_machines)
+            if restore_error:
+                raise RestoreFailedError(restore_error)
+        executor.use.require_complete()
 
     def _accept_abandoned(self, executor: Executor, verdict: Verdict, own_term_slot: int) -> str:
         """Accept the missing machines without which an older release may have led from this slot on, and name them."""
@@ -211,8 +230,11 @@ class Snapshots:
 
     def _stored_slot(self) -> int:
         """Return the slot of the stored snapshot, even if it is unusable, or 0 if there is none."""
-        first_part = next(iter(self._store_reader.snapshot_file.saved()), None)
+        first_part = self._first_part()
         return 0 if first_part is None else first_part.slot
+
+    def _first_part(self) -> SnapshotPart | None:
+        return next(iter(self._store_reader.snapshot_file.saved()), None)
 
     def _replay(self, executor: Executor, end_slot: int) -> int:
         """Replay the stored slots from the snapshot up to `end_slot`.

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.batch import decode_batch, encode_batch
-from redpaxos.paxos.errors import MissingMachineError, NoMajorityDigestError, StateDiffersError
+from redpaxos.paxos.errors import MissingMachineError, NoMajorityDigestError, RestoreFailedError, StateDiffersError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Restore
 from redpaxos.paxos.machines.kv.store import KeyValue
@@ -16,6 +16,8 @@ from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotSaved, StateDi
 from redpaxos.paxos.messages.wire import ChosenPage
 from redpaxos.paxos.replica.executor import Executor, skipped_machines
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.replica.snapshots import Snapshots
+from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
 from tests.helpers.machines import Sum
@@ -134,3 +136,35 @@ def test_only_a_call_before_release_9_may_have_been_abandoned(actions, abandoned
     with pytest.raises(MissingMachineError) as raised:
         replayed(START, actions)
     assert raised.value.abandoned_end == abandoned_end
+
+
+def store_with_copied_snapshot(*later_actions):
+    """A log with a call to "sum", and the snapshot of a leader that has skipped it and has called "other"."""
+    store = empty_store()
+    leader = Executor({KEY_VALUE: KeyValue(), "other": Sum()})
+    leader.use.uncalled.clear()
+    for slot, actions in enumerate(((*START, CALL), later_actions)):
+        store.write((Learned(LOG, slot, FIRST, encode_batch(FIRST, actions), 1, 0, ()),), sync=True)
+    leader.execute(0, decode_batch(encode_batch(FIRST, (*START, CALL))))
+    snapshots = Snapshots(LOG, store, Settings())
+    effects = snapshots.begin_saving(leader, 1)
+    while effects.save:
+        store.snapshot_file.save(*effects.save)
+        effects = snapshots.save_more()
+    return store
+
+
+def test_a_copied_snapshot_that_cannot_be_loaded_is_not_copied_again():
+    store = store_with_copied_snapshot()
+    with pytest.raises(RestoreFailedError, match="another format"):
+        Replica(LOG, store, {KEY_VALUE: KeyValue(), "other": Sum()}, restore_error="another format")
+    with pytest.raises(MissingMachineError, match="'other'") as raised:
+        Replica(LOG, store, {KEY_VALUE: KeyValue()})
+    assert not raised.value.abandoned_end
+
+
+def test_a_call_after_the_copied_snapshot_needs_a_newer_one():
+    store = store_with_copied_snapshot(replace(CALL, number=3))
+    with pytest.raises(MissingMachineError, match="'sum'") as raised:
+        Replica(LOG, store, {KEY_VALUE: KeyValue(), "other": Sum()})
+    assert raised.value.abandoned_end == 2

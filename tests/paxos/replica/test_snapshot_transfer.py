@@ -481,6 +481,12 @@ def test_only_the_leaders_snapshot_shows_that_a_machine_is_abandoned(store_reade
     assert transfer.handle("a3", first_page(request, "sum")).save
 
 
+def test_a_node_does_not_keep_asking_a_leader_that_has_skipped_one_of_its_machines(store_reader):
+    transfer, request = transfer_without_sum(store_reader, SLOT_COUNT)
+    with pytest.raises(MissingMachineError, match="'sum'"):
+        transfer.handle("a3", first_page(request, "sum", KEY_VALUE))
+
+
 def test_a_machine_whose_calls_the_leader_has_executed_is_needed(store_reader):
     transfer, request = transfer_without_sum(store_reader, SLOT_COUNT)
     with pytest.raises(MissingMachineError, match="'sum'") as raised:
