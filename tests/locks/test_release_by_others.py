@@ -87,7 +87,7 @@ def test_a_release_during_the_with_of_another_task_is_a_loss(client, make):
 
 
 @pytest.mark.parametrize("read_at", ["before", "during", "after"])
-def test_a_handoff_sets_no_event_and_calls_no_callback(client, make, callbacks, read_at):
+def test_a_handoff_sets_the_event_of_the_holder_and_calls_no_callback(client, make, callbacks, read_at):
     lock = make(client, on_lost=print)
     for _ in range(2):
         events = [lock.lost] if read_at == "before" else []
@@ -96,7 +96,7 @@ def test_a_handoff_sets_no_event_and_calls_no_callback(client, make, callbacks, 
         assert not any(events)
         elsewhere(lock.release)
         events += [lock.lost] if read_at == "after" else []
-        assert [event.is_set() for event in events] == [False]
+        assert [event.is_set() for event in events] == [True]
         assert not elsewhere(lambda: bool(lock.lost))
     assert (callbacks, lock.claims()) == ([], [])
 
@@ -108,8 +108,7 @@ def test_a_loop_of_handoffs_gets_a_new_event_before_each_acquisition(client, mak
         lock.acquire()
         assert (lost.is_set(), lock.lost.is_set()) == (False, False)
         elsewhere(lock.release)
-        assert lock.lost is not lost
-        assert not lost.is_set()
+        assert lost.is_set()
 
 
 @pytest.mark.parametrize("is_entered", [False, True])
@@ -138,7 +137,7 @@ def test_an_unconfirmed_handoff_does_not_wait_for_the_cluster(cable):
         cable.is_cut = True
         elsewhere(lock.release)
         cable.is_cut = False
-        assert not lost.is_set()
+        assert lost.is_set()
 
 
 def test_a_rejected_release_notifies_nobody(client):
