@@ -2,6 +2,9 @@
 
 The seeds take turns among clusters with any faults, with truncated logs, with new members, with replaced proposers and
 learners, and with damaged rows. Most of them trim their logs and let ids expire.
+
+Clients and JSON publishers append to one or several streams, with and without conditions and ids, and read them back.
+Every version and time is derived from the chosen slots, and compared with each response and each stored row.
 """
 
 import sys
