@@ -14,6 +14,7 @@ consistency_check  detects replicas whose state or log differs from the majority
 state_check        verifies the keys and classes in memory against their checksums, in the background
 upgrade            finalizes the upgrade to a later release
 purge              reclaims the space of trimmed entries
+backup_holds       pauses the purge while a backup reads the log of its moment
 reducer            drops refused commands and operations from the truncated slots that have entries
 compaction         discards the history, snapshot and log that still contain deleted state
 truncation         deletes slots that the log no longer needs

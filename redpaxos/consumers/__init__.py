@@ -2,7 +2,6 @@
 
 consumer    the object that programs use
 status      describes consumers, and checks a trim against them
-hold        keeps the entries that consumers need while a backup is taken
 handlers    checks a handler, and calls it on a thread
 worker      one run: joins, outlasts outages, joins again, and leaves
 membership  a worker's time with one claim: decides when to call, fetch and commit

@@ -4,12 +4,14 @@ file         the backup file format; writes a file atomically, and validates it
 log          which entries a backup lists, and the commands that rebuild a log from them
 mounts       creates and syncs files on network shares and mounted object stores, which lack some file operations
 scratch      a temporary directory for unfinished files, which is cleaned up even after a crash
+pages        reads a replica's log, ahead of the backup's moment if the node is too old to hold the log
 saving       writes a replica's state as a backup, decides which files it may overwrite, and reports omissions
 source       `redpaxos backup`: the state of a running cluster, or of its surviving nodes if there is no quorum
 directories  `redpaxos backup --data-dir`: the state in the data directories of stopped nodes
 stand_ins    placeholders that track the size of the user state machines missing from such a backup
 retention    `redpaxos backup --keep`: timestamped files, and which of them may be deleted
 progress     the progress callback
+blank        checks that a cluster is empty before a restore, and names the data that is in the way
 id_bound     checks the bound of `redpaxos restore --ids-above`
 restore      `redpaxos restore`
 """

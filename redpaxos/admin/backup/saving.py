@@ -5,6 +5,7 @@ import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
 from datetime import UTC, datetime
+from functools import partial
 from itertools import chain, groupby
 from operator import attrgetter
 from pathlib import Path
@@ -31,12 +32,13 @@ from redpaxos.admin.backup.file import (
     write_records,
 )
 from redpaxos.admin.backup.log import PLACEHOLDER, by_command, remains_of
+from redpaxos.admin.backup.pages import log_pages
 from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.kv.hidden import hidden_at
 from redpaxos.paxos.machines.loading import Image
-from redpaxos.paxos.messages.backups import BackupPage, ReadBackup, Section
+from redpaxos.paxos.messages.backups import OVERTAKEN, BackupPage, Moment, ReadBackup, Section
 from redpaxos.paxos.notes import decode_notes
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
@@ -62,21 +64,19 @@ class State(ABC):
     unconfirmed_slot_count = 0
     voters: tuple[str, ...] = ()
     votes_left_out: tuple[str, ...] = ()
-    # The ephemeral keys that this backup has written itself, which are no omission.
-    _own_key_count = 0
 
     def __init__(self, node: str, cluster_id: str, *, has_quorum: bool) -> None:
         self.node = node
         self.cluster_id = cluster_id
         self.has_quorum = has_quorum
-        self.summary = Summary()
         # The first read makes the replica freeze its state under this number, and later reads refer to it. The number
         # is random, so that concurrent backups do not collide.
         self._backup_number = secrets.randbits(60)
         self._has_votes = not has_quorum and self._execute_votes()
-        moment = self._read(Section.MOMENT, 0).moment
-        assert moment is not None
-        self.moment = moment
+        self.moment = self._take_moment()
+        self.summary = Summary(
+            first_revision=self.moment.first_revision, first_id_revision=self.moment.first_id_revision
+        )
 
     def saved_keys(self) -> Iterator[KeyRecord]:
         """Yield the keys that are not ephemeral, in the order in which they were created."""
@@ -90,7 +90,7 @@ class State(ABC):
             self.summary.keys += sum(not key.key.startswith(hidden) for key in page.keys)
             yield from (KeyRecord(*astuple(key)) for key in page.keys)
         # The position counts all keys, including the ephemeral ones that the pages skip.
-        self.summary.ephemeral_keys_left_out = max(0, position - saved_count - self._own_key_count)
+        self.summary.ephemeral_keys_left_out = position - saved_count
 
     def images(self) -> dict[str, Image]:
         """Return the images of the user state machines by name.
@@ -139,35 +139,34 @@ class State(ABC):
                 break
         return count > _NEEDLESS_ENTRY_COUNT
 
-    def entries(self, *, lists_removed: bool = True) -> Iterator[EntryRecord]:
-        """Yield the entries from the first id on. The summary records how far the log was trimmed meanwhile.
+    def entries(self, *, lists_removed: bool = True, follows_trims: bool = False) -> Iterator[EntryRecord]:
+        """Yield the entries of the moment, from the first id on. Raises NotDoneError if a trim has deleted any since.
 
-        Without `lists_removed`, trimmed entries of which the replica has kept nothing may be omitted.
+        Without `lists_removed`, trimmed entries of which the replica has kept nothing may be omitted. With
+        `follows_trims`, a later trim is no error, and the summary records it.
         """
         summary = self.summary
         end = self.moment.end_revision
-        revision = 0
-        while revision < end:
-            page = self._read(Section.LOG, revision)
-            # Entries below `first_revision` have lost their values, and those below `first_id_revision` are gone. A
-            # trim may have passed `end`, but the backup stops there.
-            summary.first_revision = max(summary.first_revision, min(page.first_revision, end))
-            summary.first_id_revision = max(summary.first_id_revision, min(page.first_id_revision, end))
-            revision = max(revision, page.first_id_revision)
+        revision = summary.first_id_revision
+        for page in self._log_pages(revision):
+            # A node that is old or has restarted reports later trims. Those matter only between `revision` and `end`.
+            if min(page.first_revision, end) > max(summary.first_revision, revision):
+                if not follows_trims:
+                    raise NotDoneError(f"{OVERTAKEN}, as node {self.node} has restarted or predates 0.10: try again")
+                summary.first_revision = min(page.first_revision, end)
+            if min(page.first_id_revision, end) > revision:
+                revision = min(page.first_id_revision, end)
+                summary.first_id_revision = revision
             if lists_removed:
                 yield from (EntryRecord(number, "", PLACEHOLDER) for number in range(revision, min(page.position, end)))
-            revision = max(revision, page.position)
-            begins_there = bool(page.entries) and page.entries[0].revision == revision
-            if revision < end and not begins_there:
-                raise NotDoneError(f"node {self.node} does not have revision {revision} of the log: try again")
             yield from (
                 EntryRecord(
                     entry.revision, entry.id, entry.value.decode(), entry.count, entry.time, entry.stream, entry.version
                 )
                 for entry in page.entries
-                if entry.revision < end
+                if revision <= entry.revision < end
             )
-            revision += len(page.entries)
+            revision = max(revision, page.position + len(page.entries))
         summary.entries = end - summary.first_revision  # Only the entries that still have their values count.
 
     def sparse_entries(self) -> Iterator[EntryRecord]:
@@ -186,8 +185,20 @@ class State(ABC):
                 self.summary.unconfirmed_decrees += 1
             yield decree
 
+    def _take_moment(self) -> Moment:
+        moment = self._read(Section.MOMENT, 0).moment
+        assert moment is not None
+        return moment
+
+    def _log_pages(self, revision: int) -> Iterator[BackupPage]:
+        """Yield pages that cover the moment's log from this revision on."""
+        return log_pages(self.node, partial(self._read, Section.LOG), revision, self.moment.end_revision)
+
     def _read(self, section: Section, position: int) -> BackupPage:
-        page = self._ask(ReadBackup(0, self._backup_number, section, position, self._has_votes, RELEASE))
+        return self._page_for(ReadBackup(0, self._backup_number, section, position, self._has_votes, RELEASE))
+
+    def _page_for(self, request: ReadBackup) -> BackupPage:
+        page = self._ask(request)
         if page.problem:
             raise NotDoneError(f"node {self.node} cannot continue, because {page.problem}: try again")
         return page

@@ -2,8 +2,8 @@
 
 import secrets
 import time
-from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from collections.abc import Iterator, Sequence
+from contextlib import closing, suppress
 from functools import partial
 from pathlib import Path
 from typing import BinaryIO
@@ -11,28 +11,31 @@ from typing import BinaryIO
 from msgspec.structs import replace
 
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
+from redpaxos.admin.backup.pages import ReadAhead
 from redpaxos.admin.backup.progress import Progress
 from redpaxos.admin.backup.saving import KEEP_ADVICE, State, damage_advice, has_content, merged_decrees, save
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
 from redpaxos.client.forgetting import list_decrees
-from redpaxos.consumers.hold import holding_log
-from redpaxos.errors import ForgottenError, NotDoneError, RejectedError
+from redpaxos.errors import ForgottenError, NotDoneError, RedpaxosError, RejectedError
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.messages.backups import (
     BackupPage,
     ExecuteVotes,
     LoadLog,
+    Moment,
     ReadBackup,
     ReadDecrees,
     ReadVotes,
     SavedVote,
+    Section,
 )
 from redpaxos.paxos.messages.log import ReadSlots, SlotsPage
-from redpaxos.paxos.releases import BACKUP_RELEASE, VOTES_BACKUP_RELEASE
+from redpaxos.paxos.releases import BACKUP_HOLD_RELEASE, BACKUP_RELEASE, STREAM_RELEASE, VOTES_BACKUP_RELEASE
 from redpaxos.paxos.replica.recovery import highest_votes
 from redpaxos.paxos.scrub.descriptions import DAMAGED_COPY
+from redpaxos.paxos.storage.formats import RELEASE
 
 ATTEMPT_SECONDS = 1.0
 _STATUS_SECONDS = 2.0
@@ -62,11 +65,18 @@ def ask(client: Client, node: str, request: _Request, timeout: float, target: st
 class Source(State):
     """The state of the most up-to-date running node. Without a quorum, the votes of all survivors are added.
 
-    Until `holds` is closed, retention keeps the entries that the consumers in this state need.
+    The node keeps the entries of this state until close(), or until it has had no request for a minute. An older node
+    cannot do so. If its log is being trimmed, its entries are copied first (pages.py), into the first writable one of
+    `scratch_directories`, where None stands for TMPDIR.
     """
 
     def __init__(
-        self, client: Client, timeout: float, *, needs_quorum: bool = True, holds: ExitStack | None = None
+        self,
+        client: Client,
+        timeout: float,
+        *,
+        needs_quorum: bool = True,
+        scratch_directories: Sequence[Path | None] = (),
     ) -> None:
         self._client = client
         self._timeout = timeout
@@ -77,17 +87,55 @@ class Source(State):
         self._replicas = [other.node for other in survivors if other.has_state]
         # An acceptor that is not admitted has cast no votes.
         self._acceptors = [other for other in survivors if "acceptor" in other.actors and not other.awaits_admission]
-        end_slot = self._confirmed_end(report.node)
-        if holds is not None and end_slot is not None and report.consumers:
-            self._own_key_count = holds.enter_context(holding_log(client.kv, timeout))
-            end_slot = self._confirmed_end(report.node)  # The saved positions must not be older than the held one.
+        end_slot = self._confirmed_end(report.node, timeout)
         if end_slot is None and needs_quorum:
             advice = f"redpaxos status shows which nodes do not ({thread_of(client).where})"
             raise NotDoneError(f"no quorum answered within {timeout} s: {advice}")
+        self._ahead: ReadAhead | None = None
+        is_being_trimmed = end_slot is not None and (report.first_revision or 1) > 1
+        self._ahead_end = (report.revision or 0) + 1
+        self._scratch_directories = scratch_directories if is_being_trimmed else ()
         super().__init__(report.node, client.cluster_id, has_quorum=end_slot is not None)
         # Learned slots are not synced, so a node that has restarted since the confirmation may have lost some.
         if end_slot is not None and self.moment.slot < end_slot:
             raise NotDoneError(f"node {self.node} has restarted, and lacks slot {end_slot - 1}: try again")
+
+    def close(self) -> None:
+        """Let the node drop this state, and continue its purge."""
+        if self._ahead is not None:
+            self._ahead.close()
+        request = ReadBackup(0, self._backup_number, Section.LOG, END_SLOT, release=RELEASE)
+        with suppress(RedpaxosError):
+            ask(self._client, self.node, request, min(self._timeout, ATTEMPT_SECONDS))
+
+    def _take_moment(self) -> Moment:
+        if self._release >= BACKUP_HOLD_RELEASE:
+            return super()._take_moment()
+        for directory in self._scratch_directories:
+            with suppress(OSError):  # Without a temporary file, the backup succeeds unless a trim overtakes it.
+                self._ahead = ReadAhead(self.node, self._current_page, directory)
+                break
+        if self._ahead is not None:
+            self._ahead.extend(self._ahead_end)
+        # This node does not say how far its log is trimmed at the moment. An earlier horizon omits no entry.
+        earlier = self._read(Section.LOG_SAMPLE if self._release >= STREAM_RELEASE else Section.LOG, END_SLOT)
+        moment = super()._take_moment()
+        if self._ahead is not None:
+            self._ahead.extend(moment.end_revision)
+        return replace(
+            moment,
+            first_revision=min(earlier.first_revision, moment.end_revision),
+            first_id_revision=min(earlier.first_id_revision, moment.end_revision),
+        )
+
+    def _current_page(self, revision: int) -> BackupPage:
+        """Read the log without this backup's number, so that the node keeps the keys of the moment."""
+        return self._page_for(ReadBackup(0, 0, Section.LOG, revision, release=RELEASE))
+
+    def _log_pages(self, revision: int) -> Iterator[BackupPage]:
+        if self._ahead is None:
+            return super()._log_pages(revision)
+        return self._ahead.pages(self.moment.first_revision, self.moment.end_revision)
 
     def _ask(self, request: ReadBackup) -> BackupPage:
         """Request a page. If the page is damaged, wait for its repair until the timeout."""
@@ -140,7 +188,7 @@ class Source(State):
     def _choose_node(self) -> tuple[Report, list[Report]]:
         """Return the report of the most up-to-date node, and all reports.
 
-        Nodes that have the cluster's id are preferred.
+        Nodes that have the cluster's id are preferred, and so is a node that can hold its log, unless it lags.
         """
         deadline = time.monotonic() + self._timeout
         damaged: list[str] = []
@@ -151,7 +199,13 @@ class Source(State):
             # Release 1 does not support backup requests.
             if able := [report for report in replicas if report.release >= BACKUP_RELEASE]:
                 cluster_id = self._client.cluster_id
-                return max(able, key=lambda one: (one.cluster_id == cluster_id, one.slots, one.leads)), reports
+                able.sort(key=lambda one: (one.cluster_id == cluster_id, one.slots, one.leads), reverse=True)
+                newest = able[0]
+                holding = next((one for one in able if one.release >= BACKUP_HOLD_RELEASE), newest)
+                if holding is newest or holding.cluster_id != newest.cluster_id:
+                    return newest, reports
+                lags = self._confirmed_end(holding.node, min(self._timeout, _STATUS_SECONDS)) is None
+                return newest if lags else holding, reports
             if replicas:
                 raise RejectedError("redpaxos 0.1 does not support backups: upgrade the nodes first")
             if time.monotonic() >= deadline:
@@ -163,10 +217,10 @@ class Source(State):
                 why = f"{thread.why_silent()} ({thread.where})"
                 raise NotDoneError(f"no node that has the data answered within {self._timeout} s: {why}")
 
-    def _confirmed_end(self, node: str) -> int | None:
+    def _confirmed_end(self, node: str, timeout: float) -> int | None:
         """Return the node's next slot once a quorum confirms that the node has every committed write, or None."""
         thread = thread_of(self._client)
-        page = thread.run(thread.engine.reads.confirmed_page, ReadSlots(0, END_SLOT), node, self._timeout)
+        page = thread.run(thread.engine.reads.confirmed_page, ReadSlots(0, END_SLOT), node, timeout)
         return page.end_slot if isinstance(page, SlotsPage) else None
 
     def _decided(self) -> Iterator[DecreeRecord]:
@@ -228,12 +282,13 @@ def take_backup(
 ) -> tuple[Header, Summary]:
     """Write a backup of a running cluster to a file or a stream, and return its header and summary.
 
-    Raises NotDoneError if a step takes more than `timeout` seconds. Raises RejectedError if the existing file is newer
-    or from another history, unless `force` is set, or if a state machine cannot be saved, unless
-    `allow_missing_machines` is set. In all these cases the file is unchanged.
+    Raises NotDoneError if a step takes more than `timeout` seconds, or if a trim has overtaken the backup. Raises
+    RejectedError if the existing file is newer or from another history, unless `force` is set, or if a state machine
+    cannot be saved, unless `allow_missing_machines` is set. In all these cases the file is unchanged.
     """
-    with ExitStack() as holds:
-        source = Source(client, timeout, needs_quorum=needs_quorum, holds=holds)
+    # A container may have no writable directory but the backup's.
+    scratch = (None, path.parent) if isinstance(path, Path) else (None,)
+    with closing(Source(client, timeout, needs_quorum=needs_quorum, scratch_directories=scratch)) as source:
         # Without a quorum this node may lack acknowledged writes, so overwriting a file requires `force`.
         if not source.has_quorum and not force and isinstance(path, Path) and has_content(path):
             raise NotDoneError(f"no quorum answered, and {path} may have more than node {source.node}: {KEEP_ADVICE}")

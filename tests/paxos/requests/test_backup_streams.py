@@ -1,9 +1,9 @@
-"""A node serves the last versions of streams as of a backup's moment, and loads versions and times."""
+"""A node serves the entries and the last versions of streams as of a backup's moment, and loads versions and times."""
 
 import pytest
 
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.backups import LoadLog, ReadBackup, Section
+from redpaxos.paxos.messages.backups import OVERTAKEN, LoadLog, ReadBackup, Section
 from redpaxos.paxos.messages.local import Chosen, Expired
 from redpaxos.paxos.notes import decode_notes
 from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
@@ -94,10 +94,73 @@ def test_an_abandoned_backup_stops_pausing_the_purge_and_cannot_continue():
     assert "waited for a minute" in read(node, Section.STREAMS).problem
 
 
-def test_a_backup_of_a_log_without_streams_serves_any_client_and_does_not_pause_the_purge():
+def test_a_backup_of_a_log_without_streams_serves_any_client():
     node = node_with(command("a"))
     assert not read(node, Section.MOMENT, release=0).moment.has_streams
+
+
+def values(node, position=0, **options):
+    page = read(node, Section.LOG, position, **options)
+    return page.problem or [entry.value for entry in page.entries]
+
+
+@pytest.mark.parametrize("release", [0, 9, 10])
+def test_any_client_reads_the_entries_of_its_moment_after_a_trim(release):
+    node = node_with(*map(command, "abc"), Trim(2, 2), page_bytes=1)
+    moment = read(node, Section.MOMENT, release=release).moment
+    assert (moment.first_revision, moment.first_id_revision) == (2, 2)
+    learn(node, command("d"), Trim(5, 5))
+    for section in (Section.KEYS, Section.MACHINES, Section.LOG_SAMPLE, Section.LOG):
+        node.context.time.milliseconds += MINUTE - 1
+        assert purge(node)
+        page = read(node, section, release=release)
+    assert (page.first_revision, page.first_id_revision, page.entries[0].value) == (2, 2, command("b").value)
+    for _ in range(2):  # The first response with the last page is lost.
+        assert values(node, 3, release=release) == [command("c").value]
+        assert purge(node)
+    node.context.time.milliseconds += 10_000
     assert not purge(node)
+
+
+@pytest.mark.parametrize("first", [command("a"), Command("", b"1")])
+@pytest.mark.parametrize("trim", [Trim(2, 1), Trim(2, 2), Trim(3, 3)])
+def test_a_backup_whose_pause_has_ended_fails_only_once_an_entry_is_purged(first, trim):
+    node = node_with(first, command("b"))
+    read(node, Section.MOMENT)
+    learn(node, trim)
+    node.context.time.milliseconds += MINUTE
+    assert values(node) == [first.value, command("b").value]
+    assert not purge(node)
+    assert values(node) == OVERTAKEN
+
+
+@pytest.mark.parametrize("first_revision", [1, 3])
+def test_an_id_that_is_used_again_during_a_backup_does_not_renumber_entries(first_revision):
+    node = node_with(command("a"))
+    node.receive(chosen(node, Command("", b"2"), command("b"), command("a"), command("c")))
+    learn(node, Trim(first_revision, first_revision))
+    read(node, Section.MOMENT)
+    learn(node, Trim(5, 5), command("b"))
+    assert values(node) == OVERTAKEN
+
+
+def test_a_backup_with_votes_keeps_its_entries_if_the_quorum_returns_and_trims():
+    node = node_with(command("a"))
+    execute(node, vote(2, command("b")))
+    learn(node, command("other"), Trim(3, 3))
+    assert purge(node)
+    assert read(node, Section.MOMENT, has_votes=True).moment.first_revision == 1
+    assert values(node, has_votes=True) + values(node, 2, has_votes=True) == [command(name).value for name in "ab"]
+
+
+def test_a_node_forgets_finished_backups_before_a_running_one():
+    node = node_with(command("a"))
+    read(node, Section.MOMENT)
+    learn(node, Trim(2, 2))
+    for backup in range(2, 300):
+        read(node, Section.MOMENT, backup=backup)
+        read(node, Section.LOG, backup=backup)
+    assert (values(node), len(node.replica.backup_holds.logs)) == ([command("a").value], 256)
 
 
 def test_the_first_stream_counts_before_it_is_written():

@@ -66,7 +66,7 @@ MUTANTS = (
     Mutant(
         "the purge continues while a backup reads the streams",
         "Purge.handle",
-        "self._time.milliseconds < self._replica.purge_paused_until_milliseconds",
+        "self._replica.backup_holds.is_purge_paused(self._time.milliseconds)",
         "False",
         "a backup has the last version of every stream",
         "tests/paxos/requests/test_backup_streams.py::"

@@ -1,13 +1,33 @@
-"""Mutants for the rules that keep clients away from a partly restored backup."""
+"""Mutants for the rules that make a backup complete, and keep clients away from a partly restored one."""
 
 from tests.verification.mutations.mutant import Mutant
 
 _SIMULATED = "tests/simulation/test_restores.py::test_clients_wait_for_a_restore_on_slow_links"
 _GATE = "tests/paxos/requests/test_restore_gate.py"
+_TRIMS = "tests/admin/backup/test_backup_trims.py"
+_COMPLETE = "a backup has every entry of its moment"
 _SEES = "no client sees partial data"
 _CHANGES = "no client changes partial data"
 
 MUTANTS = (
+    Mutant(
+        "a backup adopts a trim that follows its moment",
+        "State.entries",
+        "not follows_trims",
+        "False",
+        _COMPLETE,
+        f"{_TRIMS}::test_a_backup_is_complete_or_fails_if_its_node_restarts",
+        "the backup lacks entries",
+    ),
+    Mutant(
+        "a node serves a backup the entries that it has purged",
+        "BackupHandler._entries",
+        "not held.is_intact(page, first, self._store_reader)",
+        "False",
+        _COMPLETE,
+        f"{_TRIMS}::test_a_backup_is_complete_or_fails_if_its_pause_ends",
+        "the backup lacks entries",
+    ),
     Mutant(
         "a command in flight is appended during a restore",
         "RestoreState.skips_commands",
