@@ -2,7 +2,8 @@
 
 All proposers receive each request. The leader proposes it and replies; while no leader is known, every node replies.
 Followers keep a proposal in case the leader fails. If a node drops a proposal that has an id, the node publishes a
-rejection for that id. The proposal might have reached no other node, and would then get no reply.
+rejection for that id. The proposal might have reached no other node, and would then get no reply. A node that
+is catching up leaves the replies to the leader.
 """
 
 from collections import deque
@@ -14,6 +15,7 @@ from redpaxos.actors.incoming.decree_queue import DecreeQueue
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.metering.latency import SAMPLE_MILLISECONDS
 from redpaxos.actors.outgoing.outbox import Outbox
+from redpaxos.actors.published.early_rejections import EarlyRejections
 from redpaxos.actors.published.queue import JsonQueue
 from redpaxos.actors.wiring import Wiring
 from redpaxos.paxos.consensus.log_proposer import LogProposer
@@ -45,6 +47,7 @@ class JsonIntake:
         self._node = wiring.context.node
         self._outbox = outbox
         self._rejections = rejections
+        self._early_rejections = EarlyRejections(wiring.context)
         self._dispatch = dispatch
         self._channel = wiring.channels.json_channel(json_channels.PROPOSE)
         self._queue = JsonQueue(wiring.context.settings.waiting_bytes, wiring.mailbox.wake)
@@ -125,6 +128,8 @@ class JsonIntake:
                 self._rejections.warn_once(
                     "too many reads", "JSON channel", "is dropping published reads: too many are queued"
                 )
+        if self._early_rejections.held:
+            self._outbox.announcements += self._early_rejections.take_due(self._commands)
 
     def open_decrees(self, has_room: Callable[[], bool]) -> None:
         """Pass queued requests to their decrees, until the limit on open decrees is reached."""
@@ -183,7 +188,7 @@ class JsonIntake:
             except MalformedError as error:
                 self._rejections.refuse(error.kind, "JSON channel", str(error))
                 if answers:
-                    self._outbox.announcements += announcements.malformed(payload, str(error))
+                    self._reject_malformed(payload, error)
                 continue
             if sample and answers and not isinstance(request, JsonRead):
                 self._time_sample(_group_of(request), request.command, sample[1])
@@ -206,6 +211,13 @@ class JsonIntake:
             self._meter.received["published_proposal"] += len(payloads) - read_count - decree_count
         if commands:
             self._dispatch(LOG, self._node, JsonCommands(tuple(commands), tuple(replies)))
+
+    def _reject_malformed(self, payload: bytes, error: MalformedError) -> None:
+        rejection = announcements.malformed(payload, str(error))
+        if isinstance(error, parsing.TooEarlyError):
+            self._early_rejections.hold(rejection)
+        else:
+            self._outbox.announcements += rejection
 
     def _handle_plain(self, payloads: Sequence[bytes], plain: JsonCommands, *, answers: bool) -> None:
         """Dispatch proposals that all have an id.

@@ -124,6 +124,10 @@ class Backlog:
         self._removed_number = 0
         self.has_anonymous_progress = False
 
+    def restart_timeout(self) -> None:
+        """Let every proposal wait for a whole request timeout again."""
+        self._overdue_numbers.append(0)
+
     def take_expired(self, limit_count: int) -> list[KeptProposal]:
         """Remove and return the oldest expired proposals."""
         last_number = min(self._overdue_numbers)

@@ -1,8 +1,20 @@
 """A follower keeps a whole burst for a failover, and no published proposal with an id is dropped silently."""
 
+import pytest
+
 from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, Following, JsonCommands, Propose
+from redpaxos.paxos.messages.local import (
+    Deposed,
+    Elected,
+    Executed,
+    Expired,
+    Following,
+    JsonCommands,
+    Propose,
+    RestoreBegan,
+)
+from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.published.announcements import as_replies, chosen, repetition, with_replies
 from redpaxos.paxos.replica.appender import Appender
 from redpaxos.paxos.requests.commands import BACKLOG, CommandHandler
@@ -189,3 +201,51 @@ def test_a_follower_keeps_its_proposals_when_others_are_executed():
     publish(handler, BLUE)
     execute(handler, RED)
     assert handler.backlog_count == 1
+
+
+def hear_heartbeats(handler, *chosen_ends):
+    for end in chosen_ends:
+        handler.handle("p2", Heartbeat(COMPETING_BALLOT, end))
+
+
+@pytest.fixture(params=["lacks slots", "lacks state"])
+def behind(request):
+    """The handler of a follower that is catching up, and has received BLUE."""
+    handler = CommandHandler(LOG, context(), empty_store(), is_without_state=request.param == "lacks state")
+    handler.handle("p1", Following("p2"))
+    hear_heartbeats(handler, 100 if request.param == "lacks slots" else 0)
+    publish(handler, BLUE, reply="me")
+    return handler
+
+
+def test_a_follower_that_is_behind_leaves_the_answer_to_the_leader(behind):
+    publish(behind, BLUE, reply="another")
+    assert (sweeps(behind, 4).announce, behind.backlog_count) == ((), 0)
+
+
+def test_replaying_an_old_restore_rejects_no_new_proposal(behind):
+    assert behind.handle("p1", RestoreBegan()).announce == ()
+
+
+@pytest.mark.parametrize(("next_leader", "refused"), [("p3", []), ("", [BLUE.id])])
+def test_a_follower_that_is_behind_answers_only_if_the_leader_gets_no_successor(behind, next_leader, refused):
+    sweeps(behind, 3)
+    behind.handle("p1", Following(""))
+    assert sweeps(behind, 3).announce == ()
+    behind.handle("p1", Following(next_leader))
+    assert (refused_ids(sweeps(behind, 1)), behind.backlog_count) == (refused, 0)
+
+
+def test_a_follower_that_lacks_only_the_latest_slots_refuses_what_the_leader_has_missed():
+    handler = following()
+    hear_heartbeats(handler, 1, 2)
+    execute(handler, RED)
+    publish(handler, BLUE)
+    assert refused_ids(sweeps(handler, 4)) == [BLUE.id]
+
+
+def test_a_follower_that_falls_behind_stops_refusing():
+    handler = following()
+    publish(handler, BLUE)
+    hear_heartbeats(handler, 0, 1, 2)
+    assert sweeps(handler, 4).announce == ()
