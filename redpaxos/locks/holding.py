@@ -68,9 +68,8 @@ class Holding(Event):
     is_over = False  # Whether the claim was released. The client's thread sets it too, before the removal.
     is_in_block = False  # Whether a `with` holds the claim, in which case it is released at process exit at the latest.
     is_in_statement = False  # Like `is_in_block`, but false for ExitStack and for a direct call of `__enter__`.
-    is_released_by_other = False  # Whether another caller has released a claim that was not lost; see losses.py.
-    is_awaited_by_holder = False  # Whether the holder has read `lost` while it held the claim.
-    has_own_early_event = False  # Whether the holder itself has asked for `early_event`.
+    is_released_by_other = False  # Whether another caller has set the event by releasing the claim.
+    runner: object = None  # The thread or task that has tried to acquire.
     # A holder may remove the claim in a transaction of its own. These two are set before and after that transaction.
     is_leaving = False
     has_left = False
@@ -280,7 +279,6 @@ class Holding(Event):
             has_session_ended = isinstance(error, OutcomeUnknownError) and not self._thread.is_closed
             is_loss_likely = is_lost and has_session_ended
             if was_there is False or is_loss_likely:
-                self.is_released_by_other = False  # The loss came first, so every caller must see it.
                 self.future.finish()  # Sets the event without calling `on_lost`, because the error informs the caller.
                 raise LockLostError(f"{self.what} was lost while in use: others may have held it since")
         problem = (

@@ -28,7 +28,7 @@ from redpaxos.locks.callers import Block, Caller, Callers, Flow, begin_flow, end
 from redpaxos.locks.claims import ClaimQueue
 from redpaxos.locks.event import Event
 from redpaxos.locks.holding import Holding, log
-from redpaxos.locks.losses import Losses, note_release_by_other
+from redpaxos.locks.losses import Losses
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, checked_seconds
 from redpaxos.rpc.keywords import hides_unknown, unknown_keyword
 from redpaxos.rpc.reprs import Described
@@ -45,7 +45,7 @@ class LockOptions(TypedDict, total=False):
     - `blocking_timeout`: redis-py's name for `wait`. `blocking=False` is `wait=0`.
     - `on_lost`: called without arguments when `lost` is set, on its own thread. In asyncio the event loop calls it. Its
       exceptions are logged. That includes SystemExit, which ends an event loop, but cannot end the program from another
-      thread. It is not called for a handoff; see `Lock.lost`.
+      thread.
     - `reentrant`: the caller that holds the lock may acquire it again, even through another reentrant Lock object of
       this client.
     - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. An
@@ -190,13 +190,11 @@ class Lock(ClaimQueue, Described):
         After a suspended host wakes up, or `kv del` removes the lock, it can take up to a third of `ttl` until the
         event is set.
 
-        If another thread or task releases this object, the holder's event is set before the lock is free. Unless the
-        holder is inside a `with`, that is a *handoff*, which does not call `on_lost`. A handoff to a caller that has
-        inherited the holder's context counts as the holder's own release, and does not set the event. Neither does the
-        handoff of one of several permits of a semaphore or read lock, because it does not say whose work has ended.
+        After a plain acquire(), another thread or task may release this object on the holder's behalf. Such a *handoff*
+        is no loss. But if the holder is inside its `with`, or if the other caller's own acquire() has failed, the event
+        is set before the lock is free.
         """
-        holding = self._holding()
-        return self._losses.of(holding, is_holder=holding is not None and self._acts_for(holding))
+        return self._losses.of(self._holding())
 
     @hides_unknown
     def acquire(
@@ -276,7 +274,7 @@ class Lock(ClaimQueue, Described):
 
         - Any caller may release a lock that is not reentrant. A caller that has not acquired the lock releases the
           oldest acquisition. For a semaphore or a read lock, acquisitions made without a `with` come first, and among
-          them those of the caller's own thread. The holder is notified through `lost`.
+          them those of the caller's own thread. `lost` describes when that is a loss for the holder.
         - With `confirm_release=False` this returns immediately, unless `lost` is set.
         - It also returns immediately, and reports no loss, in a finalizer that runs on the client's own thread, because
           no answer can arrive there.
@@ -435,19 +433,12 @@ class Lock(ClaimQueue, Described):
             raise RejectedError(f"{problem}: read token, guard and lost where it was acquired, and pass those on")
         return next(iter(owners), self._latest)
 
-    def _acts_for(self, holding: Holding) -> bool:
-        """Return whether the current caller has the context that made this acquisition, or has inherited it."""
-        flows = self.callers.current().flows
-        if (owner := holding.owner) is not None:
-            return owner.flows[0] in flows
-        return any(self._last.get(flow) is holding for flow in flows)
-
     def _releasable(self, caller: Caller, ticket: object = None) -> Holding | None:
         """Return the acquisition that release() should end for this caller, or None if there is none.
 
         This is the caller's own acquisition. A caller without one may release another caller's acquisition, as with
         `threading.Lock`. In that case, a holder whose context the caller inherited comes first. A reentrant lock can be
-        released only by its own thread. If the choice is another caller's acquisition, this notifies that caller.
+        released only by its own thread. Unless the release is a handoff, this notifies the holder of its loss.
 
         Overlapping calls end different permits, as consecutive calls would: each takes its choice with its `ticket`.
         """
@@ -466,7 +457,8 @@ class Lock(ClaimQueue, Described):
             # That was outside a `with`, which releases automatically, and most likely on this thread.
             others.sort(key=lambda held: (held.is_in_block, owners[held].runner != caller.runner))
         candidates = [*inherited, *others]
-        if candidates and self._has_failed_to_acquire(caller):
+        failed = self._failed_acquisition(caller)
+        if candidates and failed is not None:
             # This may be a `finally` after the failed acquire(), which must not end another caller's `with`. But a
             # thread of a pool may also release on purpose, for a holder without a `with`.
             candidates = [held for held in candidates if not held.is_in_block]
@@ -481,23 +473,25 @@ class Lock(ClaimQueue, Described):
         chosen = next((held for held in candidates if held.take("unlock", ticket)), None)
         if chosen is None:
             return mine  # If other calls have taken every candidate, an owner joins the release of its own permit.
-        # Among several permits the choice is arbitrary, so the work that took this one may rightly continue.
-        is_arbitrary = self._IS_SHARED and len(owners) > 1
-        if chosen.is_in_statement or not (chosen in inherited or is_arbitrary):
-            note_release_by_other(chosen)
+        # A job also inherits the failure of its dispatcher, which may have found no permit for another job.
+        is_stray = failed is not None and failed.runner == caller.runner
+        if (chosen.is_in_statement or is_stray) and not chosen.is_set():
+            chosen.is_released_by_other = True
+            chosen.set()
         return chosen
 
-    def _has_failed_to_acquire(self, caller: Caller) -> bool:
-        """Return whether the caller's last acquire() on this object failed."""
+    def _failed_acquisition(self, caller: Caller) -> Holding | None:
+        """Return the last acquisition of this object in the caller's context, if that acquisition has failed."""
         last = next((self._last[flow] for flow in caller.flows if flow in self._last), None)
         # `claim` is set once the lock is acquired, and stays set after the release.
-        return last is not None and last.claim is None
+        return last if last is not None and last.claim is None else None
 
     # ---- acquiring and releasing -------------------------------------------------------------------------------------
 
     def _acquire_new(self, caller: Caller, wait: float, timeout: float) -> bool:
         """Queue for the lock with a new Holding, and return whether the caller acquired it."""
         holding = Holding(self._store.session, self.line, self._what)
+        holding.runner = caller.runner
         flow = caller.flows[0]
         self._last[flow] = holding
         # `caller` stays alive as the owner until the release. It is unique to this flow, so no other flow shadows it.

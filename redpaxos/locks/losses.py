@@ -2,14 +2,8 @@
 
 Each acquisition (holding.py) is its own loss event. But a program may read `lost` before it acquires, to pass the event
 to another thread. It then gets an *early event*, which tracks the next acquisition.
-
-A release by another caller is a loss for a holder that is inside its `with`. Any other holder may have *handed off* the
-lock on purpose. It finds `lost` set too, but `on_lost` is not called, and other callers see an ordinary release.
 """
 
-from weakref import WeakSet
-
-from redpaxos.locks.callers import Flow, current_flows
 from redpaxos.locks.event import Event
 from redpaxos.locks.holding import Holding
 
@@ -18,10 +12,6 @@ class _EarlyEvent(Event):
     """A loss event that was requested before the acquisition."""
 
     holding: Holding | None = None  # Set once the program has acquired.
-
-    def __init__(self) -> None:
-        super().__init__()
-        self.flows: WeakSet[Flow] = WeakSet()  # Those of the callers that have asked for this event.
 
     def is_set(self) -> bool:
         # The acquisition reads the clock, so it may detect a loss before this event is set.
@@ -37,30 +27,20 @@ class Losses:
         # The early event, if any. It is kept in a list because pop() is atomic, so only one thread takes it.
         self.early: list[_EarlyEvent] = []
 
-    def of(self, holding: Holding | None, *, is_holder: bool = True) -> Event:
+    def of(self, holding: Holding | None) -> Event:
         """Return the acquisition's event if the acquisition is held or was lost. Otherwise return an early event."""
         # A Holding has a `claim` once acquired, has `is_over` once released, and is set if it was lost.
         if holding is not None and holding.claim is not None:
-            if is_holder and not holding.is_released_by_other:
-                holding.is_awaited_by_holder = True
-            # The flag is read again, because a concurrent release may have missed the line above.
-            if holding.is_released_by_other and not holding.is_in_statement:
-                # A holder that has an early event was notified by it, and now asks for its next acquisition's.
-                was_released = holding.has_own_early_event or not is_holder
-                if not was_released:
-                    holding.future.finish()
-            else:
-                was_released = holding.is_over and not holding.is_set()
+            was_released = holding.is_over and not holding.is_set()
             if not was_released:
                 # watch() returns the acquisition, and sets it on a loss. A program that has an early event keeps it.
                 return holding.watch() if holding.early_event is None else holding.early_event
         try:
-            event = self.early[0]  # A single operation, because another thread may take the event meanwhile.
+            return self.early[0]  # A single operation, because another thread may take the event meanwhile.
         except IndexError:
             event = _EarlyEvent()
             self.early = [event]
-        event.flows.update(current_flows()[:1])
-        return event
+            return event
 
     def settle(self, acquired: Holding) -> None:
         """Attach the early event, if there is one, to this new acquisition."""
@@ -72,18 +52,6 @@ class Losses:
             return  # Another thread has just taken the event.
         event.holding = acquired
         acquired.early_event = event
-        acquired.has_own_early_event = any(flow in event.flows for flow in current_flows()[:1])
         acquired.future.wakers[event.set] = None  # The keys of this dict, the wakers, are called at the loss.
         if acquired.watch().is_set():  # The loss may have happened before the waker was added.
             event.set()
-
-
-def note_release_by_other(holding: Holding) -> None:
-    """Notify a holder that another caller is about to release its acquisition."""
-    if holding.is_set():
-        return
-    holding.is_released_by_other = True
-    if holding.is_in_statement:
-        holding.set()
-    elif holding.is_awaited_by_holder or holding.has_own_early_event:
-        holding.future.finish()  # Unlike set(), this calls no `on_lost`.

@@ -87,7 +87,7 @@ def test_a_release_during_the_with_of_another_task_is_a_loss(client, make):
 
 
 @pytest.mark.parametrize("read_at", ["before", "during", "after"])
-def test_a_handoff_sets_the_event_of_the_holder_and_calls_no_callback(client, make, callbacks, read_at):
+def test_a_handoff_sets_no_event_and_calls_no_callback(client, make, callbacks, read_at):
     lock = make(client, on_lost=print)
     for _ in range(2):
         events = [lock.lost] if read_at == "before" else []
@@ -96,7 +96,7 @@ def test_a_handoff_sets_the_event_of_the_holder_and_calls_no_callback(client, ma
         assert not any(events)
         elsewhere(lock.release)
         events += [lock.lost] if read_at == "after" else []
-        assert [event.is_set() for event in events] == [True]
+        assert [event.is_set() for event in events] == [False]
         assert not elsewhere(lambda: bool(lock.lost))
     assert (callbacks, lock.claims()) == ([], [])
 
@@ -108,7 +108,8 @@ def test_a_loop_of_handoffs_gets_a_new_event_before_each_acquisition(client, mak
         lock.acquire()
         assert (lost.is_set(), lock.lost.is_set()) == (False, False)
         elsewhere(lock.release)
-        assert lost.is_set()
+        assert lock.lost is not lost
+        assert not lost.is_set()
 
 
 @pytest.mark.parametrize("is_entered", [False, True])
@@ -137,7 +138,7 @@ def test_an_unconfirmed_handoff_does_not_wait_for_the_cluster(cable):
         cable.is_cut = True
         elsewhere(lock.release)
         cable.is_cut = False
-        assert lost.is_set()
+        assert not lost.is_set()
 
 
 def test_a_rejected_release_notifies_nobody(client):
@@ -171,3 +172,53 @@ def test_a_leader_stops_when_a_drop_in_lock_releases_its_token(client, frequent_
         term = terms.get(timeout=60)
         redpaxos.redis.lock.Lock(None, "job", cluster=client).do_release("ann")
         assert term.stop.wait(60)
+
+
+EXCLUSIVE = [KINDS["lock"], lambda client, **options: client.semaphore("job", 1, **options)]
+each_exclusive = pytest.mark.parametrize("make", EXCLUSIVE, ids=["lock", "semaphore"])
+
+
+@each_exclusive
+@pytest.mark.parametrize("new_context", [Context, copy_context])
+def test_a_release_after_a_failed_acquire_is_a_loss_for_the_holder(client, make, new_context):
+    notified = threading.Event()
+    lock = make(client, on_lost=notified.set)
+
+    def careless():
+        assert not lock.acquire(blocking=False)
+        lock.release()
+
+    lock.acquire()
+    elsewhere(new_context().run, careless)
+    assert lock.lost.is_set()
+    assert notified.wait(60)
+
+
+def test_a_dispatcher_that_finds_no_free_permit_causes_no_loss_for_its_job(client):
+    permits = client.semaphore("job", 1)
+    permits.acquire()
+    lost = permits.lost
+    assert not permits.acquire(blocking=False)
+    elsewhere(copy_context().run, permits.release)
+    assert (lost.is_set(), permits.claims()) == (False, [])
+
+
+@each_exclusive
+@pytest.mark.parametrize("tries_first", [False, True])
+def test_a_task_that_gets_a_lock_through_a_queue_causes_a_loss_only_if_its_acquire_failed(client, make, tries_first):
+    async def work(jobs):
+        lock = await jobs.get()
+        assert not (tries_first and await lock.acquire(blocking=False))
+        await lock.release()
+
+    async def main():
+        jobs = asyncio.Queue()
+        worker = asyncio.create_task(work(jobs))
+        lock = make(redpaxos.asyncio.Client(client))
+        await lock.acquire()
+        lost = lock.lost
+        jobs.put_nowait(lock)
+        await worker
+        return lost.is_set(), lock.lost.is_set()
+
+    assert asyncio.run(main()) == (tries_first, tries_first)

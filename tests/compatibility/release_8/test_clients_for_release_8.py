@@ -9,15 +9,13 @@ import redpaxos.asyncio
 from redpaxos.client.producer import Producer
 
 
-def test_a_lock_that_a_worker_releases_for_its_acquirer_can_be_taken_again(redpaxos_cluster):
-    on_lost = mock.Mock()
-    lock = redpaxos_cluster.lock("report", on_lost=on_lost)
+def test_a_lock_that_a_worker_releases_for_its_acquirer_is_not_lost(redpaxos_cluster):
+    lock = redpaxos_cluster.lock("report")
     lock.acquire()
+    lost = lock.lost
     with ThreadPoolExecutor(1) as pool:
         pool.submit(Context().run, lock.release).result()
-    with lock:
-        assert not lock.lost.is_set()
-    on_lost.assert_not_called()
+    assert (lost.is_set(), lock.lost.is_set()) == (False, False)
 
 
 def test_a_job_that_returns_a_permit_does_not_stop_an_older_job(redpaxos_cluster):
