@@ -93,6 +93,8 @@ class LeaderFastPath:
             return False
         if isinstance(message, Call):
             fits_fast_path = self._operations.fits_fast_path(source, message)
+        elif self._proposer.majority_clock.awaits_readings():
+            return False
         else:
             # A cycle would also expire the sessions whose leases have run out.
             has_lease_work = self._operations.leases.has_work(self._time.milliseconds)

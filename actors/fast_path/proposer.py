@@ -60,17 +60,24 @@ class ProposerFastPath(FastPath):
     def take(self, channel: str, envelope: Envelope, message: Message) -> bool:
         """Propose a single operation, or count a vote for it. Return False if the event loop must handle the frame."""
         self._time.milliseconds = self._clock()
-        # lets_pass() comes last, because it also records the frame as received.
-        if not self.leader.fits(envelope.source, message) or not self._known_senders.lets_pass(channel, envelope):
-            return False
         if type(message) is Accepted:
+            # lets_pass() comes last, because it also records the frame as received.
+            if not self.leader.fits(envelope.source, message) or not self._known_senders.lets_pass(channel, envelope):
+                return False
             # The vote that completes a quorum executes the slot, and returns the replica's effects.
             executed = self.leader.count(envelope.source, message)
             if executed is not None:
                 self._answer(executed)
-        elif isinstance(message, Request):
-            self._meter.note_request(LOG, envelope.source, message)
-            self._propose(envelope.source, message)
+            return True
+        if not isinstance(message, Request):
+            return False
+        # Only entries have a time, and a Call adds none.
+        if type(message) is not Call:
+            self._time.unix_milliseconds = self._wiring.wall_clock() // 1_000_000
+        if not self.leader.fits(envelope.source, message) or not self._known_senders.lets_pass(channel, envelope):
+            return False
+        self._meter.note_request(LOG, envelope.source, message)
+        self._propose(envelope.source, message)
         return True
 
     def take_json(self, channel: str, payload: bytes) -> bool:
@@ -82,6 +89,7 @@ class ProposerFastPath(FastPath):
         if request is None:
             return False
         self._time.milliseconds = self._clock()
+        self._time.unix_milliseconds = self._wiring.wall_clock() // 1_000_000
         if not self.leader.fits(self._node, request):
             return False
         self._meter.note_fast_path_published(request.commands[0])
@@ -90,9 +98,6 @@ class ProposerFastPath(FastPath):
 
     def _propose(self, source: str, call: Request) -> None:
         """Send the proposal, then let the local acceptor vote, so that all acceptors sync in parallel."""
-        # Only entries have a time, and a Call adds none.
-        if type(call) is not Call:
-            self._time.unix_milliseconds = self._wiring.wall_clock() // 1_000_000
         effects = self.leader.propose(call)
         self._timers.change(LOG, effects.timers)
         own_proposal = self._outbox.propose_now(effects.send)

@@ -112,7 +112,8 @@ class LogProposer(Proposer):
             return NOTHING
         # Proposals that the retry timer found unanswered are sent again a few at a time, before new ones.
         resent = phase.accepts(phase.continue_resend(self.next_slot), self.next_slot) if phase.lost else ()
-        proposals = super().flush()
+        awaits_readings = self.majority_clock.awaits_readings()
+        proposals = self.majority_clock.request_readings() if awaits_readings else super().flush()
         if not resent:
             return proposals
         return Effects(send=resent) + proposals + Effects(timers=self._keep_retrying(phase))

@@ -8,6 +8,9 @@ its probes, so a leader has readings before its first entry. It advances them wi
 waits for no message. A *poll* is a probe whose only purpose is to renew the readings. Followers poll too, so that the
 next leader has a reading of the member that has failed.
 
+A *step* is a change of this node's wall clock. The other clocks may have stepped too, so earlier readings cannot
+contradict it. Only then does a leader wait for a poll before it proposes.
+
 An *offset* is a wall clock's time minus this node's monotonic time. It stays the same until that wall clock is set.
 """
 
@@ -30,6 +33,8 @@ _POLL_MILLISECONDS = 60_000
 # The intervals between polls while no majority has agreed with this node's clock.
 _LEADER_RETRY_MILLISECONDS = 1000
 _FOLLOWER_RETRY_MILLISECONDS = 10_000
+# After a step, a leader waits at most this long for new readings.
+_WAIT_MILLISECONDS = 1000
 # Polls use the last number of an incarnation, so elections and transfers do not count their replies.
 _POLL_NUMBER = (1 << NUMBER_BITS) - 1
 
@@ -58,11 +63,14 @@ class MajorityClock:
         # lowest offset.
         self._lowest = 0
         self._highest = 0
-        # This node's offset since its wall clock was last set.
+        # This node's offset at its last step or probe.
         self._own_offset = self._time.unix_milliseconds - self._time.milliseconds
         # When the last probe was sent, and the members that have agreed with this node's clock since.
         self._probed_at: float = self._time.milliseconds
         self._agreeing: set[str] = set()
+        # When the last step was noticed, and when the leader stops waiting. New readings of a majority reset both.
+        self._stepped_at = -inf
+        self._waits_until = inf
 
     def handle(self, source: str, message: MajorityClockMessage) -> Effects:
         """Keep a member's reading, or poll at a heartbeat if that is due."""
@@ -90,6 +98,18 @@ class MajorityClock:
             offset = self._lowest
         return max(0, self._time.milliseconds + offset)
 
+    def awaits_readings(self) -> bool:
+        """Return whether the next batch must wait, because readings from before a step would determine its time."""
+        self._read_own_offset()
+        if self._stepped_at == -inf or self.time_for_next_batch() in (0, self._time.unix_milliseconds):
+            return False
+        self._waits_until = min(self._waits_until, self._time.milliseconds + _WAIT_MILLISECONDS)
+        return self._time.milliseconds < self._waits_until
+
+    def request_readings(self) -> Effects:
+        """Poll for the awaited readings, unless a recent poll is in flight."""
+        return self._poll(round(1000 * self._context.settings.retry_seconds))
+
     def _may_raise_time(self) -> bool:
         """Return whether a majority has readings. A single acceptor is no more credible than a separate proposer."""
         return len(self._readings) >= max(self._majority_count, 2)
@@ -99,6 +119,7 @@ class MajorityClock:
         offset = self._time.unix_milliseconds - self._time.milliseconds
         if abs(offset - self._own_offset) > _TOLERANCE_MILLISECONDS:
             self._own_offset = offset
+            self._stepped_at = self._time.milliseconds
             self._probed_at = -inf
             # All clocks may have been set back, and the old readings must not undo that correction.
             self._cap_readings(offset, offset)
@@ -116,6 +137,7 @@ class MajorityClock:
 
     def _begin_probe(self, probed_at: int) -> None:
         self._probed_at = probed_at
+        self._own_offset = self._time.unix_milliseconds - self._time.milliseconds
         self._agreeing.clear()
         # A clock that was ahead may be correct by now, so it must not form a majority with the next wrong clock.
         self._cap_readings(self._lowest, self._highest)
@@ -132,7 +154,7 @@ class MajorityClock:
         if member in self._readings and reply.probed_at <= self._readings[member].probed_at:
             return
         offset = self._read_own_offset()
-        if reply.probed_at > self._probed_at:
+        if reply.probed_at > self._probed_at and reply.probed_at >= self._stepped_at:
             # An election or a transfer has sent this probe.
             self._begin_probe(reply.probed_at)
         lowest = reply.unix_milliseconds - self._time.milliseconds
@@ -140,6 +162,9 @@ class MajorityClock:
         self._readings[member] = _Reading(reply.probed_at, lowest, highest)
         if lowest - _TOLERANCE_MILLISECONDS <= offset <= highest + _TOLERANCE_MILLISECONDS:
             self._agreeing.add(member)
+        if sum(reading.probed_at >= self._stepped_at for reading in self._readings.values()) >= self._majority_count:
+            self._stepped_at = -inf
+            self._waits_until = inf
         self._update_bounds()
 
     def _cap_readings(self, lowest: int, highest: int) -> None:

@@ -2,13 +2,17 @@
 
 import pytest
 
-from redpaxos.paxos.ballot import ZERO
+from redpaxos.paxos.assembly import assemble_proposer
+from redpaxos.paxos.ballot import END_SLOT, ZERO
+from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.consensus.majority_clock import MajorityClock
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.messages.local import HEARTBEAT, Expired
-from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
+from redpaxos.paxos.fast_path import LeaderFastPath
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StartCampaign
+from redpaxos.paxos.messages.wire import Accept, Accepted, Heartbeat, Probe, ProbeReply, Promise, Submit
 from redpaxos.paxos.releases import STREAM_RELEASE
-from tests.helpers.node_context import FIRST, MEMBERS, context
+from tests.helpers.node_context import BLUE, FIRST, MEMBERS, RED, context, empty_store, end_cycle
 
 START = 1_800_000_000_000
 YEAR = 365 * 86_400_000
@@ -174,3 +178,85 @@ def test_an_unanswered_poll_is_repeated():
     node.probe(0, 0, 0)
     assert node.polls_after(60_000)
     assert node.polls_after(1000)
+
+
+def stepped(error=YEAR):
+    """Return a node whose clock has just stepped, after all members have agreed with it."""
+    node = Node()
+    node.probe(0, 0, 0)
+    node.wait(10)
+    assert not node.clock.awaits_readings()
+    node.set_clock(error)
+    return node
+
+
+@pytest.mark.parametrize("others", [0, YEAR])
+def test_after_a_step_a_batch_waits_for_new_readings_of_a_majority(others):
+    node = stepped()
+    assert node.clock.awaits_readings()
+    assert [len(node.clock.request_readings().send) for _ in range(2)] == [1, 0]
+    node.receive("a1", 11, START + 11 + YEAR)
+    assert node.clock.awaits_readings()
+    node.receive("a2", 11, START + 11 + others)
+    assert (node.clock.awaits_readings(), node.error) == (False, others)
+
+
+def test_replies_from_before_a_step_neither_end_the_wait_nor_replace_the_poll():
+    node = stepped()
+    for member in MEMBERS:
+        node.receive(member, 5, START + 5)
+    assert node.clock.awaits_readings()
+    assert node.clock.request_readings().send
+
+
+def test_a_step_back_delays_no_batch():
+    assert not stepped(-YEAR).clock.awaits_readings()
+
+
+def test_a_clock_that_keeps_stepping_delays_batches_only_for_a_second():
+    node = stepped()
+    waits = []
+    for years in range(1, 5):
+        node.set_clock(years * YEAR)
+        waits.append(node.clock.awaits_readings())
+        node.wait(500)
+    assert (waits, node.error) == ([True, True, False, False], 0)
+
+
+def test_a_step_is_measured_from_the_last_readings():
+    node = stepped(-900)
+    node.probe(-900, -900, -900)
+    node.wait(1)
+    node.set_clock(900)
+    assert node.clock.awaits_readings()
+
+
+def test_after_all_clocks_have_stepped_a_leader_polls_and_then_proposes_their_time():
+    store, leader = empty_store(), context()
+    leader.releases.cluster = STREAM_RELEASE
+    leader.cluster_id.known = "0123456789abcdef"
+    time = leader.time
+    time.unix_milliseconds = START
+    roles = assemble_proposer(leader, LOG, store)
+
+    def receive(message, *sources):
+        cycles = [end_cycle(store, roles, roles.handle(source, message)) for source in sources]
+        return [send.message for effects in cycles for send in effects.send]
+
+    def reading():
+        return ProbeReply(leader.first_number + 1, True, ZERO, 0, 0, time.milliseconds, time.unix_milliseconds)
+
+    receive(reading(), *MEMBERS)
+    (prepare,) = receive(StartCampaign(ZERO), "p1")
+    receive(Promise(prepare.ballot, 0, END_SLOT, ()), *MEMBERS)
+    receive(Submit((RED,), 1, 1), "c")
+    receive(Accepted(prepare.ballot, 0, 0), *MEMBERS)
+    fast_path = LeaderFastPath(leader, roles)
+    request = Submit((BLUE,), 2, 1)
+    assert fast_path.fits("c", request)
+    time.milliseconds += 1
+    time.unix_milliseconds = START + YEAR
+    assert not fast_path.fits("c", request)
+    assert list(map(type, receive(request, "c") + receive(reading(), "a1"))) == [Probe]
+    accepts = [message for message in receive(reading(), "a2") if isinstance(message, Accept)]
+    assert {decode_batch(accept.value).time for accept in accepts} == {START + YEAR}
