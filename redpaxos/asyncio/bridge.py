@@ -8,6 +8,7 @@ To *settle* a future is to set its result or error.
 """
 
 import asyncio
+import threading
 from collections import deque
 from collections.abc import AsyncGenerator, Callable, Coroutine, Iterator
 from contextlib import suppress
@@ -142,7 +143,24 @@ class _Stepper(_Worker):
         # The iterator, only during a step. The garbage collector cannot free what a suspended greenlet refers to.
         self.items: Iterator[object] | None = None
         self.is_waiting = False  # Whether a step has begun, and has not found its item yet.
+        # Only its own thread can free a suspended greenlet, and any thread but the main one may end after a step.
+        self.needs_end = threading.current_thread() is not threading.main_thread()
         del self.context  # Each step has its own.
+
+    def can_continue(self) -> bool:
+        """Return whether the caller can use this greenlet, whose last step may have run on another thread."""
+        # `dead` is read last, because that other thread may be ending the greenlet.
+        return (self.is_waiting or self.adopt()) and not self.dead
+
+    def end_soon(self) -> None:
+        """End this greenlet when the task next yields to the event loop, unless a step is waiting then."""
+        self.needs_end = False
+        asyncio.get_running_loop().call_soon(self._end_if_idle)
+
+    def _end_if_idle(self) -> None:
+        self.needs_end = True
+        if not self.is_waiting and self.can_continue():
+            self.throw()
 
 
 def _take_steps() -> object:
@@ -234,8 +252,7 @@ class AsyncItems(AsyncGenerator[T, None]):
         self._check_idle()
         try:
             self._is_running = True
-            # The last step may have run on another thread.
-            if self._stepper is None or self._stepper.dead or not (self._stepper.is_waiting or self._stepper.adopt()):
+            if self._stepper is None or not self._stepper.can_continue():
                 self._stepper = _Stepper()
             if not self._stepper.is_waiting:
                 self._stepper.gr_context = copy_context()
@@ -248,6 +265,8 @@ class AsyncItems(AsyncGenerator[T, None]):
             self._stepper.gr_context = None  # A context variable may refer to this iteration.
             if self._found is _END:
                 raise StopAsyncIteration
+            if self._stepper.needs_end:
+                self._stepper.end_soon()
             return self._found  # type: ignore[no-any-return]
         finally:
             self._is_running = False

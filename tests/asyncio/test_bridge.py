@@ -1,0 +1,57 @@
+"""An async iteration reuses its greenlet, and leaves none behind on a thread that ends."""
+
+import asyncio
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+from greenlet import getcurrent
+
+from redpaxos.asyncio import bridge
+from redpaxos.asyncio.bridge import _take_steps
+from redpaxos.rpc.futures import Reply, wait_for
+
+
+def on_new_thread(coroutine):
+    with ThreadPoolExecutor(1) as pool:
+        return pool.submit(asyncio.run, coroutine).result(60)
+
+
+def greenlets(*, waits):
+    """Yield a number and the running greenlet. With `waits`, each step first yields to the event loop."""
+    for number in range(100):
+        if waits:
+            reply = Reply()
+            asyncio.get_running_loop().call_soon(reply.finish)
+            wait_for(reply, 60)
+        yield number, getcurrent()
+
+
+async def take(items, count):
+    return [await anext(items) for _ in range(count)]
+
+
+@pytest.mark.parametrize("waits", [False, True])
+@pytest.mark.parametrize("count", [1, 3])
+def test_each_thread_uses_one_greenlet_and_ends_it(monkeypatch, waits, count):
+    ended = []
+
+    def take_steps_and_record_end():
+        try:
+            return _take_steps()
+        finally:
+            ended.append(getcurrent())
+
+    monkeypatch.setattr(bridge, "_take_steps", take_steps_and_record_end)
+    items = bridge.AsyncItems(lambda: greenlets(waits=waits))
+    found = [item for _ in range(5) for item in on_new_thread(take(items, count))]
+    assert len(ended) == 5
+    assert found == [(number, ended[number // count]) for number in range(5 * count)]
+
+
+@pytest.mark.parametrize("run", [asyncio.run, on_new_thread])
+def test_a_task_that_pauses_between_items_misses_none(run):
+    async def main():
+        items = bridge.AsyncItems(lambda: greenlets(waits=False))
+        return [await asyncio.sleep(0, number) async for number, _ in items]
+
+    assert run(main()) == list(range(100))
