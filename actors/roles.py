@@ -1,5 +1,6 @@
 """The three roles of Paxos as Pykka actors. textbook/__init__.py follows a message through them."""
 
+import logging
 from datetime import timedelta
 from functools import partial
 from typing import Any
@@ -11,7 +12,9 @@ from redpaxos.actors.textbook.member import Member
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError, RejectedError
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.storage.cluster_id import checked_cluster_id
+from redpaxos.paxos.storage.cluster_id import EMPTY_ID_WARNING, checked_cluster_id
+
+_log = logging.getLogger("redpaxos")
 
 
 class Acceptor(Member):
@@ -121,6 +124,8 @@ class Learner(Member):
             raise ValueError(f"from_revision must be 1 or more, found {from_revision!r}")
         if on_error is not None and not callable(on_error):
             raise TypeError(f"on_error must be a function, such as receiver.tell, found {type(on_error).__name__}")
+        if cluster_id == "" and from_revision not in (None, 1):
+            _log.warning(EMPTY_ID_WARNING, from_revision)
         try:
             cluster_id = checked_cluster_id("" if cluster_id is None else cluster_id)
         except ConfigurationError as error:

@@ -26,6 +26,17 @@ _FOREIGN_NODE_COUNT = 100
 UNREAD_ID = "unread"
 """A placeholder for the id of a foreign cluster from which only a repeat has arrived (paxos/messages/repeats.py)."""
 
+EMPTY_ID_WARNING = (
+    "a read resumes at position %d with an empty cluster ID, so it skips entries if the cluster was reset or restored: "
+    "store the ID after reading an entry, because it is empty until the cluster has answered"
+)
+
+
+class EmptyId(str):
+    """An empty id that a program has passed, unlike the empty string that stands for an omitted id."""
+
+    __slots__ = ()
+
 
 def draw_cluster_id(store_id: str, incarnation: int) -> str:
     """Return a new cluster id, derived from two random inputs.

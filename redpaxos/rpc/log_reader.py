@@ -25,7 +25,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.log import ChosenSlot, LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.notes import decode_notes
-from redpaxos.paxos.storage.cluster_id import checked_cluster_id
+from redpaxos.paxos.storage.cluster_id import EMPTY_ID_WARNING, checked_cluster_id
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.paxos.values import (
     CloseSession,
@@ -190,22 +190,32 @@ class LogReader:
     A caller that names a `node` gets that node's view, unless it also sets `needs_quorum`.
     """
 
-    def __init__(self, thread: ClientThread) -> None:
+    def __init__(self, thread: ClientThread, *, has_empty_id: bool = False) -> None:
         self._thread = thread
+        # Whether the client was given an empty cluster id, and has not read yet. Later reads may use its own positions.
+        self._has_empty_id = has_empty_id
+        self._has_warned_of_empty_id = False
         self._reads = thread.engine.reads
         self.trimmed_end = 1  # This client has trimmed the log up to here. Some nodes may lag behind.
         self._unconfirmed_at = -math.inf  # When a read last failed to reach a quorum; reset by a success.
 
-    def require_cluster(self, cluster_id: str | None, node: str, timeout: float) -> None:
+    def require_cluster(self, cluster_id: str | None, start: int | None, node: str, timeout: float) -> None:
         """Raise OtherClusterError unless the client reads from the cluster with this id, if one is given.
 
-        A client stays with one cluster, so one check covers a whole read.
+        A client stays with one cluster, so one check covers a whole read. An empty id is normal in a program's first
+        run, and causes a warning only if `start`, the first revision or version, skips entries.
         """
         try:
             wanted = checked_cluster_id("" if cluster_id is None else cluster_id)
         except ConfigurationError as error:
             raise AddressError(str(error)) from error
+        is_id_given = cluster_id is not None or self._has_empty_id
+        self._has_empty_id = False
         if not wanted:
+            is_resuming = isinstance(start, int) and start > 1
+            if is_id_given and is_resuming and not self._has_warned_of_empty_id:
+                self._has_warned_of_empty_id = True
+                log.warning(EMPTY_ID_WARNING, start)
             return
         connection = self._thread.engine.connection
         if not connection.cluster_id:

@@ -4,6 +4,7 @@ import asyncio
 from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
+import pykka
 import pytest
 from click.testing import CliRunner
 
@@ -11,10 +12,12 @@ import redpaxos.asyncio
 from redpaxos import AddressError, OtherClusterError
 from redpaxos.cli import cli
 from redpaxos.testing import LocalCluster
+from redpaxos.textbook import Learner
 from tests.helpers.cluster import eventually
 
 OTHER_ID = "0123456789abcdef"
 BEYOND = "does not exist yet"
+EMPTY = "with an empty cluster ID"
 
 READS = {
     "log": lambda client, start, **options: client.log(start, **options),
@@ -79,14 +82,43 @@ def test_a_stored_id_is_refused_by_another_cluster_whose_log_has_passed_the_posi
 
 
 @every_read
+def test_only_a_read_that_resumes_with_an_empty_id_warns_and_only_once(nodes, read, caplog):
+    client = nodes.connect()
+    list(read(client, 2))
+    list(read(client, 1, cluster_id=""))
+    list(client.stream("ann").read(3, backwards=True, cluster_id=""))
+    assert EMPTY not in caplog.text
+    for _ in range(2):
+        assert [entry.value for entry in read(client, 2, cluster_id="")] == [2, 3]
+        assert caplog.text.count(EMPTY) == 1
+
+
+@pytest.mark.parametrize(("cluster_id", "first_start", "count"), [("", 2, 1), ("", 1, 0), (None, 2, 0)])
+def test_a_client_with_an_empty_id_warns_if_its_first_read_resumes(nodes, caplog, cluster_id, first_start, count):
+    with redpaxos.connect(transport=nodes.open_transport, cluster=nodes.name, cluster_id=cluster_id) as client:
+        for start in (first_start, 3):
+            assert list(client.log(start, timeout=60))[-1].value == 3
+    assert caplog.text.count(EMPTY) == count
+
+
+def test_a_subscription_that_resumes_with_an_empty_id_warns(redpaxos_network, caplog):
+    learner = Learner.start(redpaxos_network, 1, [1])
+    for start, cluster_id, count in [(None, "", 0), (1, "", 0), (2, None, 0), (2, "", 1)]:
+        learner.subscribe(pykka.ThreadingActor.start(), from_revision=start, cluster_id=cluster_id)
+        assert caplog.text.count(EMPTY) == count
+
+
+@every_read
 def test_a_task_is_warned_and_refused_too(nodes, read, caplog):
     async def main():
         cluster = redpaxos.asyncio.Client(nodes.connect())
         with pytest.raises(OtherClusterError):
             await anext(read(cluster, 2, cluster_id=OTHER_ID))
         assert [entry async for entry in read(cluster, 5, cluster_id=cluster.cluster_id)] == []
+        assert [entry.value async for entry in read(cluster, 3, cluster_id="")] == [3]
 
     asyncio.run(main())
+    assert EMPTY in caplog.text
     assert BEYOND in caplog.text
 
 
@@ -106,6 +138,8 @@ def test_a_command_is_warned_and_refused_too(redis_server, selection):
         assert (at_end.exit_code, at_end.stdout, at_end.stderr) == (0, "", "")
         for options in ("", "--node n1", "--node n1 --require-quorum"):
             assert run(f"log show --from 5 {options}").stderr.count(BEYOND) == 1
+        for options, count in {"--from 2 --cluster-id=": 1, "--from 1 --cluster-id=": 0, "--from 2": 0}.items():
+            assert run(f"log show {options}").stderr.count(EMPTY) == count
         for command in ("show", "tail"):
             refused = run(f"log {command} --from 2 --cluster-id {OTHER_ID} --timeout 2")
             assert (refused.exit_code, refused.stdout, client.cluster_id in refused.stderr) == (4, "", True)
