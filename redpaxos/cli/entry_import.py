@@ -2,7 +2,6 @@
 
 from collections.abc import Generator
 from contextlib import closing
-from functools import partial
 from pathlib import Path
 from typing import BinaryIO
 
@@ -57,9 +56,7 @@ def import_entries(path: str, import_id: str | None, cluster: Cluster, timeout: 
                     timeout=timeout,
                     advance=advance,
                 )
-                # Groups that ended wherever a pipe pauses would be small, and each costs a round trip.
-                send_complete = partial(importer.flush, keeps_last=True)
-                _send_all(stream if is_file else interruptible(stream, send_complete), importer, limit_bytes)
+                _send_all(stream if is_file else interruptible(stream, importer.note_pause), importer, limit_bytes)
         except KeyboardInterrupt:
             say(f"interrupted: {resume}")
             raise

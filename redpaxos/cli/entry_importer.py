@@ -1,13 +1,14 @@
 """Append entries with their streams and ids, in order and each once.
 
-Consecutive lines form a *group*, which becomes one append. A line with an id begins a group, which also has the rest of
-that line's batch. Other groups get generated ids. One chain of appends (rpc/chains.py) is in flight at a time.
+Consecutive lines form a *group*, which becomes one append. A line with an id or a count begins a group, which also has
+the rest of that line's batch. A group without an id gets a generated one. One chain of appends (rpc/chains.py) is in
+flight at a time.
 
 An append of an interrupted run may be chosen much later. It checks only its predecessor's id, which a run with a
 shorter input may have given to fewer lines. Two rules keep such an append from repeating a line:
 
 - A line's id, and the size limit of a group that begins there, do not depend on later lines.
-- A group with a generated id either is limited to one line, or ends its chain. The latter costs a round trip, so it is
+- A group that is not a batch either is limited to one line, or ends its chain. The latter costs a round trip, so it is
   used only in a long sequence of one stream.
 
 If an input ends inside a batch, a later run appends the rest separately, and a late append can come before that rest.
@@ -17,6 +18,8 @@ run resumes an earlier one, even if that one formed other groups because its inp
 """
 
 import hashlib
+import math
+import time
 from collections.abc import Callable, Sequence
 from itertools import groupby
 
@@ -37,6 +40,8 @@ from redpaxos.rpc.thread import ClientThread
 
 _CHAIN_LINE_COUNT = 2 * MAX_VALUE_COUNT
 _CHAIN_BYTES = 512 * 1024
+# How long a group waits for more lines from a pipe. Ending it at every pause would cost a round trip for few lines.
+_LINGER_SECONDS = 0.5
 
 
 class _Plan(Struct, gc=False):
@@ -53,8 +58,9 @@ class _Planner:
     def __init__(self, generated_prefix: str) -> None:
         self._prefix = generated_prefix
         self._batch_digest = ""
-        self._missing_count = 0  # How many lines the current batch still lacks.
-        self._plain_count = 0  # The number of *plain* lines, which have no id and are in no batch.
+        self._missing_count = 0  # How many lines the current batch with an id still lacks.
+        self._plain_count = 0  # The number of *plain* lines, which have no id and are in no such batch.
+        self._plain_batch_end = 0  # That number after the latest batch without an id.
         self._stream: str | None = None
         self._streak_count = 0  # The number of consecutive plain lines of that stream.
 
@@ -68,11 +74,14 @@ class _Planner:
             return _Plan(number, line.id, line.count or 1)
         if self._missing_count:
             self._missing_count -= 1
-            return _Plan(number, f"{self._prefix}{self._batch_digest}-{self._missing_count}", 1)
+            return _Plan(number, f"{self._prefix}{self._batch_digest}-{self._missing_count}", line.count or 1)
         self._plain_count += 1
         self._streak_count = self._streak_count + 1 if line.stream == self._stream else 1
         self._stream = line.stream
-        full_count = MAX_VALUE_COUNT if self._streak_count > MAX_VALUE_COUNT else 1
+        if line.count:
+            self._plain_batch_end = self._plain_count + line.count - 1
+        is_grouped = self._streak_count > MAX_VALUE_COUNT and self._plain_count > self._plain_batch_end
+        full_count = MAX_VALUE_COUNT if is_grouped else line.count or 1
         return _Plan(number, f"{self._prefix}{self._plain_count}", full_count)
 
 
@@ -96,7 +105,7 @@ class EntryImporter(Totals):
         self._generated_prefix = f"{import_id}#entry-"
         self._planner = _Planner(self._generated_prefix)
         self._start_revision = start_revision
-        self._is_in_order = True
+        self._said: set[str] = set()  # The topics of the notices so far.
         self._new_revision = start_revision  # An entry below it was in the log before its line was sent.
         self._limit_bytes = limit_bytes
         self._timeout = timeout
@@ -106,17 +115,26 @@ class EntryImporter(Totals):
         self._plans: list[_Plan] = []
         self._added_bytes = 0  # Since the last send.
         self._awaited_count = 0  # How many lines the first group has in the log, if that is known.
+        self._lingers_until = math.inf  # When the queued lines stop waiting for a pipe.
 
     def add(self, number: int, line: EntryLine) -> None:
         """Queue a line, and send the complete groups once they fill a chain. Raises as flush() does."""
         if line.id and line.id.startswith(self._generated_prefix):
             # An import of the same name generated this id, and this one may generate it for another line.
             line.id = None
+        if line.time is not None:
+            self._say_once("time", "the lines' times are not imported: to keep one, put it into its entry's value")
         self._lines.append(line)
         self._plans.append(self._planner.plan(number, line))
         self._added_bytes += len(line.value)
         if len(self._lines) >= _CHAIN_LINE_COUNT or self._added_bytes >= _CHAIN_BYTES:
             self.flush(keeps_last=True)
+
+    def note_pause(self) -> None:
+        """Send the complete groups while a pipe has no input, and soon the last group too. Raises as flush() does."""
+        self.flush(keeps_last=time.monotonic() < self._lingers_until)
+        if self._lines:
+            self._lingers_until = min(self._lingers_until, time.monotonic() + _LINGER_SECONDS)
 
     def flush(self, *, keeps_last: bool = False, is_final: bool = False) -> None:
         """Append the queued lines. An incomplete batch waits for its other lines, unless this flush is the final one.
@@ -129,6 +147,7 @@ class EntryImporter(Totals):
             chain = self._next_chain(keeps_last=keeps_last, is_final=is_final)
             if not chain:
                 return
+            self._lingers_until = math.inf
             if not self.appended_count:
                 self._thread.run(self._record.check_ids_are_kept)
             outcomes = self._thread.run(submit_chain, self._thread.engine, chain, self._timeout)
@@ -149,12 +168,12 @@ class EntryImporter(Totals):
             group = _group_at(lines, start, full_count, self._limit_bytes) if full_count > 1 else [first]
             start += len(group)
             could_grow = start == len(lines) and len(group) < full_count and not is_final
-            if (could_grow and (keeps_last or first.id)) or append_id in chain:
+            if (could_grow and (keeps_last or first.count)) or append_id in chain:
                 break
             values = tuple([bytes(line.value) for line in group])
             chain[append_id] = Append(append_id, values, bool(first.count), after=previous_id, parts=_parts_of(group))
             previous_id = append_id
-            if full_count > 1 and not first.id:
+            if full_count > 1 and not first.count:
                 break  # Another run may give this id to more or fewer lines.
             size_bytes += sum(map(len, values))
         return list(chain.values())
@@ -174,6 +193,7 @@ class EntryImporter(Totals):
             if differing := _differing(lines, entries):
                 raise RejectedError(self._difference(start, differing, entries))
             self._check_order(self._plans[start].number, entries[0].revision)
+            self._check_batch(self._plans[start].number, lines[0].count or 0, len(entries))
             self._count(entries[0].revision, len(lines))
             start += len(lines)
             if len(entries) != len(append.values):
@@ -182,9 +202,21 @@ class EntryImporter(Totals):
 
     def _check_order(self, number: int, revision: int) -> None:
         """Warn of the first line that was in the log before this run, although an earlier line was not."""
-        if self._is_in_order and self.appended_count and revision < self._start_revision:
-            self._is_in_order = False
-            say(f"warning: line {number} was already in the log, so the new lines above it come after it there")
+        if self.appended_count and revision < self._start_revision:
+            problem = f"line {number} was already in the log, so the new lines above it come after it there"
+            self._say_once("order", f"warning: {problem}")
+
+    def _check_batch(self, number: int, full_count: int, entry_count: int) -> None:
+        """Warn of the first batch that is not one append in the log."""
+        if entry_count < full_count:
+            problem = f"line {number} begins a batch of {full_count} entries, but its append has only {entry_count}"
+            causes = "the input lacks the others, they exceed value_bytes, or an earlier run has split the batch"
+            self._say_once("batch", f"warning: {problem}: {causes}")
+
+    def _say_once(self, topic: str, notice: str) -> None:
+        if topic not in self._said:
+            self._said.add(topic)
+            say(notice)
 
     def _count(self, revision: int, line_count: int) -> None:
         if revision < self._new_revision:
@@ -233,7 +265,7 @@ def _group_at(lines: list[EntryLine], start: int, full_count: int, limit_bytes: 
         else:
             # In an append, each stream occurs once, and either all values have a stream or none has.
             fits = bool(line.stream and previous.stream) and line.stream not in streams
-        if line.id or not fits or size_bytes > limit_bytes:
+        if line.id or line.count or not fits or size_bytes > limit_bytes:
             return lines[start:index]
         streams.add(line.stream)
         previous = line

@@ -59,6 +59,8 @@ def _parse(text: bytes) -> EntryLine:
             check_id(line.id)
     except msgspec.ValidationError as error:
         advice = "expected an object with value, and optionally stream, version and id"
+        if str(error).endswith("`$.id`"):
+            advice = "an id is a string: convert numbers with jq -c '(.id | numbers) |= tostring'"
         raise RejectedError(f"{shortened(str(error))}; {advice}") from error
     except msgspec.DecodeError as error:
         raise RejectedError(f"not JSON: {why_not_json(text)}") from error

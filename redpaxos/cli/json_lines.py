@@ -33,6 +33,13 @@ def array_advice(beginning: str) -> str:
     return f"; {_ARRAY_ADVICE}" if beginning.lstrip("\ufeff \t").startswith("[") else ""
 
 
+def _layout_advice(first_line: str) -> str:
+    """Return advice to add to a message, if an invalid first line shows that the input is JSON of another layout."""
+    if first_line.lstrip("\ufeff").strip() == "{":
+        return "; each object must be on one line, so convert indented JSON with jq -c ."
+    return array_advice(first_line)
+
+
 class LineError(Exception):
     """A line cannot be read, or is not a valid value. The message includes the line number."""
 
@@ -62,7 +69,7 @@ def read_lines(
             try:
                 value = _parsed(line, number, parse, noun)
             except LineError as error:
-                raise LineError(f"{error}{array_advice(line) if is_first else ''}") from error
+                raise LineError(f"{error}{_layout_advice(line) if is_first else ''}") from error
             if value is not None:
                 is_first = False
                 yield number, value

@@ -2,6 +2,8 @@
 
 import io
 import json
+import os
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import nullcontext
 
 import pytest
@@ -14,6 +16,7 @@ from redpaxos.errors import OutcomeUnknownError
 from redpaxos.paxos.messages.log import IdPosition
 from redpaxos.rpc.chains import submit_chain
 from redpaxos.testing import LocalCluster
+from tests.helpers.cluster import eventually
 from tests.helpers.command_line import lines_of
 
 MIXED = [
@@ -77,7 +80,7 @@ def test_an_import_resumes_after_any_line(client, step):
         assert has_exactly(client, MIXED[: end + step])
 
 
-def test_the_pauses_of_a_pipe_do_not_change_the_appends(client, monkeypatch):
+def test_the_short_pauses_of_a_pipe_do_not_change_the_appends(client, monkeypatch):
     class Pausing(io.RawIOBase):
         def __init__(self, stream, on_pause):
             self.stream, self.on_pause = stream, on_pause
@@ -91,6 +94,7 @@ def test_the_pauses_of_a_pipe_do_not_change_the_appends(client, monkeypatch):
             buffer[: len(line)] = line
             return len(line)
 
+    monkeypatch.setattr("redpaxos.cli.entry_importer._LINGER_SECONDS", 600)
     monkeypatch.setattr("redpaxos.cli.entry_import.interruptible", lambda *given: io.BufferedReader(Pausing(*given)))
     assert counts(run("log import - -o json", input='{"value": 1}\n' * 1003)) == (1003, 0)
     assert [entry.count for entry in client.log(1001)] == [3, 0, 0]
@@ -137,8 +141,9 @@ def test_late_appends_of_a_run_with_a_longer_input_repeat_and_reorder_nothing(cl
     assert has_exactly(client, lines)
 
 
-def test_late_appends_repeat_nothing_after_an_input_that_ends_inside_a_batch(client, monkeypatch):
-    lines = [{"value": 0, "id": "batch", "count": 3}, *({"value": number} for number in range(1, 6))]
+@pytest.mark.parametrize("batch_id", ["batch", None])
+def test_late_appends_repeat_nothing_after_an_input_that_ends_inside_a_batch(client, monkeypatch, batch_id):
+    lines = [{"value": 0, "id": batch_id, "count": 3}, *({"value": number} for number in range(1, 6))]
     import_around_late_appends(client, monkeypatch, lines, 1)
     assert sorted(entry.value for entry in client.log()) == list(range(6))
 
@@ -163,6 +168,7 @@ def test_nothing_is_appended_once_imported_ids_have_expired(client, monkeypatch)
         ({"value": 2, "version": 2}, 2, "needs a stream", 0),
         ({"value": 2, "stream": "b", "version": 0}, 2, "begin at 1", 0),
         ({"value": 2, "id": "x" * 5000}, 2, "line 2", 0),
+        ({"value": 2, "id": 7}, 2, "tostring", 0),
         ({"stream": "a"}, 2, "line 2", 0),
     ],
 )
@@ -202,3 +208,72 @@ def test_a_line_inserted_before_imported_ones_is_reported_as_out_of_order(client
     assert counts(result) == (1, 2)
     assert result.stderr.count("warning") == 1
     assert "line 2 was already in the log" in result.stderr
+
+
+def transfers(debited="", credited=""):
+    """Return the lines of three batches without ids."""
+    pairs = [
+        ({"value": -cents, "stream": debited, "count": 2}, {"value": cents, "stream": credited}) for cents in (1, 2, 3)
+    ]
+    return [line for pair in pairs for line in pair]
+
+
+@pytest.fixture
+def small_groups(monkeypatch):
+    """Form groups of up to three lines, after three lines of one stream."""
+    monkeypatch.setattr("redpaxos.cli.entry_importer.MAX_VALUE_COUNT", 3)
+
+
+@pytest.mark.parametrize("streams", ["", "aa", "ab"])
+@pytest.mark.parametrize("before_count", [0, 4])
+def test_a_batch_without_an_id_stays_one_append(client, small_groups, streams, before_count):
+    lines = LONG[:before_count] + transfers(*streams)
+    assert not imported(lines).stderr
+    assert counts(imported(lines)) == (0, len(lines))
+    assert has_exactly(client, lines)
+    assert [entry.count for entry in client.log(before_count + 1)] == [2, 0] * 3
+
+
+def test_an_input_that_ends_inside_a_batch_is_reported_and_can_be_resumed(client, small_groups):
+    assert "line 3 begins a batch of 2 entries, but its append has only 1" in imported(transfers()[:3]).stderr
+    assert counts(imported(transfers())) == (3, 3)
+    assert has_exactly(client, transfers())
+
+
+@pytest.mark.parametrize("end", range(1, 7))
+def test_an_import_resumes_one_that_ignored_the_counts_as_release_9_did(client, small_groups, end):
+    imported([{"value": line["value"]} for line in transfers()[:end]])
+    assert counts(imported(transfers())) == (6 - end, end)
+    assert has_exactly(client, transfers())
+
+
+def test_the_lines_of_a_silent_pipe_are_appended_unless_their_batch_is_incomplete(client, small_groups, monkeypatch):
+    lines = LONG[:5] + transfers()
+
+    def import_with_pauses(*pauses):
+        """At each pause, so many lines are written, and so many entries must arrive."""
+        readable, writable = os.pipe()
+        with open(readable, "rb") as source, ThreadPoolExecutor(1) as pool, open(writable, "wb", 0) as sink:
+            monkeypatch.setattr("redpaxos.cli.entry_import.open_input", lambda *_: source)
+            importing = pool.submit(run, "log import - --id move -o json")
+            start = 0
+            for end, entry_count in pauses:
+                sink.write("".join(json.dumps(line) + "\n" for line in lines[start:end]).encode())
+                eventually(lambda count=entry_count: client.end_revision() - 1 == count)
+                start = end
+        return counts(importing.result())
+
+    monkeypatch.setattr("redpaxos.cli.entry_importer._LINGER_SECONDS", 0)
+    assert import_with_pauses((4, 4), (6, 5), (7, 7)) == (7, 0)
+    assert import_with_pauses((5, 7), (10, 9), (11, 11)) == (4, 7)
+    assert has_exactly(client, lines)
+    assert [entry.count for entry in client.log(6)] == [2, 0] * 3
+
+
+def test_dropped_times_are_mentioned_once(client):
+    assert imported([{"value": 1, "time": 1_800_000_000_000}] * 3).stderr.count("times are not imported") == 1
+
+
+def test_indented_json_is_refused_with_the_remedy(client):
+    result = run("log import -", input=json.dumps({"value": 1}, indent=2))
+    assert (result.exit_code, "jq -c ." in result.stderr) == (2, True)
