@@ -81,13 +81,19 @@ groups:
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "Consumer {{ $labels.consumer }} is {{ $value }} revisions behind. Check its workers, or delete it."}
+      # The lag exceeds the log's growth over ten minutes, so this fires for a hung worker on a quiet log too.
+      - alert: RedpaxosConsumerLate
+        expr: min by (job, consumer) (redpaxos_consumer_lag - on (job, instance) group_left () clamp_min(redpaxos_log_last_revision - redpaxos_log_last_revision offset 10m, 0)) > 0
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "Consumer {{ $labels.consumer }} has yet to handle an entry that is over ten minutes old. Check its workers."}
       - alert: RedpaxosConsumerParked
         expr: max by (job, consumer) (redpaxos_consumer_parked_streams) > 0
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "Consumer {{ $labels.consumer }} has parked streams. See `redpaxos consumer ls`, then retry or skip them."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|store_damaged"} == 1
+        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|store_damaged|consumer_parked"} == 1
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports the warning {{ $labels.kind }}. See its log for the remedy."}
