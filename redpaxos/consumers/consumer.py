@@ -4,15 +4,18 @@ import re
 import reprlib
 from collections.abc import Callable
 from datetime import timedelta
+from typing import Any, Unpack, overload
 
+from redpaxos.consumers.failures import logging_end
+from redpaxos.consumers.job import Duration, Options, RunArguments, checked_options
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.consumers.status import ConsumerStatus, status_of
 from redpaxos.consumers.worker import Worker
 from redpaxos.decisions import Decision
-from redpaxos.errors import RejectedError
+from redpaxos.errors import RejectedError, TrimmedError
 from redpaxos.kv import KeyValueStore
-from redpaxos.paxos.machines.kv.consumers import Straggler
-from redpaxos.rpc.arguments import check_type, checked_number, checked_stream
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard, StoredConsumer, Straggler
+from redpaxos.rpc.arguments import check_type, checked_number
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, Reply, TimeBudget
 from redpaxos.rpc.log_reader import LogReader
 from redpaxos.rpc.reprs import Described
@@ -27,8 +30,8 @@ class Consumer(Described):
     placed
     paid
 
-    Retention keeps the entries that a consumer needs, so delete one that you no longer run. status(), retry(), skip()
-    and delete() raise RejectedError if the consumer does not exist.
+    Retention keeps the entries that a consumer needs, so delete one that you no longer run. status(), retry(), skip(),
+    seek() and delete() raise RejectedError if the consumer does not exist.
     """
 
     def __init__(self, store: KeyValueStore, log_reader: LogReader, name: str) -> None:
@@ -48,20 +51,35 @@ class Consumer(Described):
         """Return the consumer's name."""
         return self._keys.name
 
+    @overload
+    def run(
+        self, handler: Callable[[Decision], object], *, batch: None = None, **options: Unpack[RunArguments]
+    ) -> None: ...
+
+    @overload
+    def run(
+        self, handler: Callable[[list[Decision]], object], *, batch: int, **options: Unpack[RunArguments]
+    ) -> None: ...
+
     def run(
         self,
-        handler: Callable[[Decision], object],
+        handler: Callable[[Any], object],
         *,
         prefix: str = "",
         from_revision: int | None = None,
         attempts: int = 10,
         follow: bool = True,
+        concurrency: int | None = None,
+        batch: int | None = None,
+        time_limit: "Duration | None" = None,
+        retry_parked: "Duration | None" = None,
+        fail_fast: bool = False,
     ) -> None:
         """Be a worker until stop(): call `handler(entry)` for a share of the streams that begin with `prefix`.
 
         Every entry is handled at least once, and in order within its stream. Entries without a stream form the stream
         "". Workers join and stop without repeating an entry. A worker that dies, or is silent for `ttl`, repeats at
-        most 1,000. It finishes only its current call, and joins again by itself.
+        most 1,000, plus those of its running calls. It finishes only those calls, and joins again by itself.
 
         - A missing consumer is created at `from_revision`, by default the oldest kept entry. Otherwise that argument is
           ignored.
@@ -71,17 +89,47 @@ class Consumer(Described):
           workers is parked after at most `attempts` + 2 deaths. With 100 streams parked, the worker keeps retrying.
         - Without `follow`, this returns once every earlier entry is handled or parked, by any worker.
         - Ctrl-C, SystemExit and Pykka's ActorDeadError propagate, and leave the interrupted entry unhandled. However
-          the run ends, it commits its finished calls, or logs a warning if it cannot.
+          the run ends, it commits its finished calls, or logs a warning if it cannot. It first awaits the calls on
+          other threads; after a second Ctrl-C, it does both in the background.
+
+        By default, a worker makes one call at a time in log order, so a slow or failing entry delays all its streams.
+        These options change that. A duration is a number of seconds or a timedelta.
+
+        - `concurrency` runs up to that many calls at once, on threads, and lets other streams pass a slow or failing
+          one. With 1, calls stay on the caller's thread. An outage then parks many streams, so add `retry_parked`.
+        - `batch` passes lists of up to that many entries, without waiting for more. A failed batch is repeated as
+          lists of one, which alone count as attempts. `concurrency` times `batch` is at most 1,000.
+        - `time_limit` runs each call on a daemon thread. After that duration the thread is abandoned, and its stream
+          is parked immediately. Only the asyncio client can combine this with `batch`.
+        - `retry_parked` calls each parked entry at the start, and that long after each round, until a call succeeds.
+          It leaves out entries that have killed workers or were abandoned.
+        - `fail_fast` raises the handler's first exception instead of retrying or parking. It is meant for tests.
 
         Raises RejectedError if the consumer has another prefix or was deleted, or if the cluster has not finalized its
-        upgrade to 0.9. Raises TrimmedError if a needed entry is trimmed; delete the consumer to start again. Raises
+        upgrade to 0.9. Raises TrimmedError if a needed entry is trimmed; seek() lets the consumer continue. Raises
         NotDoneError or OutcomeUnknownError if the worker cannot join within the client's timeout. Once it has joined,
-        it survives any outage, and raises NotDoneError only if the client is closed or the cluster is replaced.
+        it survives any outage, and raises NotDoneError only if the client is closed or the cluster is replaced. With
+        `follow`, an error that ends the run is also logged.
         """
-        from redpaxos.consumers.handlers import blocking_call, drive  # Other clients need not import Pykka.
+        # Other clients need not import Pykka.
+        from redpaxos.consumers.handlers import blocking_call
+        from redpaxos.consumers.threads import drive
 
-        call = blocking_call(handler)
-        drive(self._worker(prefix, from_revision, attempts, follow), call)
+        with logging_end(self.name, follow=follow):
+            handle = blocking_call(handler, is_batch=batch is not None)
+            options = checked_options(
+                prefix=prefix,
+                from_revision=from_revision,
+                attempts=attempts,
+                follow=follow,
+                concurrency=concurrency,
+                batch=batch,
+                time_limit=time_limit,
+                retry_parked=retry_parked,
+                fail_fast=fail_fast,
+                can_interrupt=False,
+            )
+            drive(self._worker(options), handle)
 
     def stop(self) -> None:
         """End this object's present and future runs, after their current calls.
@@ -93,8 +141,9 @@ class Consumer(Described):
     def status(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> ConsumerStatus:
         """Return the committed position, the workers and the parked streams."""
         budget = self._budget(timeout)
+        first = self._first_revision(budget)
         stored, _ = self._keys.read(budget.left)
-        return status_of(stored, self._log_reader.end_revision(node="", needs_quorum=True, timeout=budget.left))
+        return status_of(stored, first, self._end_revision(budget))
 
     def retry(self, stream: str | None = None, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> int:
         """Resume one parked stream or all, at the entry that failed. Return how many were resumed."""
@@ -108,32 +157,56 @@ class Consumer(Described):
         if not self._resume(lambda _, position: position == revision, timeout, skipped_count=1):
             raise RejectedError(f"consumer {self.name!r} has no stream that is parked at revision {revision}")
 
+    def seek(self, revision: int, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
+        """Move all streams, including parked ones, so that the next worker begins at this revision.
+
+        Raises RejectedError while the consumer has workers or if the revision is beyond the log's end, and
+        TrimmedError if it is trimmed.
+        """
+        check_type("revision", revision, int)
+        checked_number("revision", revision, lowest=1)
+        budget = self._budget(timeout)
+        if revision > (end := self._end_revision(budget)):
+            raise RejectedError(f"a consumer cannot move to revision {revision}: the next entry will have {end}")
+        written = 0
+        while not written:
+            before = self._read_without_workers(budget)
+            if revision < (first := self._first_revision(budget)):
+                raise TrimmedError(first)
+            moved = before._replace(record=Record(before.record.prefix, [Shard(revision)] * SHARD_COUNT))
+            written = self._keys.write_record(moved, None, budget.left)
+        if revision >= before.record.next_revision:
+            return
+        # Retention may have proposed a trim just before it saw the rewind. That trim precedes a second write.
+        written = self._keys.write_record(moved._replace(revision=written), None, budget.left)
+        first = self._first_revision(budget)
+        # A worker that has joined meanwhile may have moved on.
+        if self._keys.read(budget.left)[0].record.next_revision < first:
+            if written:
+                self._keys.write_record(before._replace(revision=written), None, budget.left)
+            raise TrimmedError(first)
+
     def delete(self, *, timeout: float | timedelta = CLIENT_TIMEOUT) -> None:
         """Remove the consumer with its position. Raises RejectedError while it has workers."""
         budget = self._budget(timeout)
-        while True:
-            stored, _ = self._keys.read(budget.left)
-            if stored.workers:
-                raise RejectedError(f"consumer {self.name!r} has workers: stop them first")
-            if self._keys.delete(stored, budget.left):
-                return
+        while not self._keys.delete(self._read_without_workers(budget), budget.left):
+            pass
 
-    def _worker(
-        self, prefix: str, from_revision: int | None, attempts: int, follow: bool, timeout: float = CLIENT_TIMEOUT
-    ) -> Worker:
-        """Check the arguments of run(), and return a worker that has yet to join."""
-        check_type("attempts", attempts, int)
-        checked_number("attempts", attempts, lowest=1)
-        return Worker(
-            self._keys,
-            self._log_reader,
-            self._stopped,
-            prefix="" if prefix == "" else checked_stream(prefix, "prefix"),
-            from_revision=checked_number("from_revision", from_revision, lowest=1),
-            attempts=attempts,
-            follow=follow,
-            timeout=self._keys.thread.seconds(timeout),
-        )
+    def _worker(self, options: Options, timeout: float = CLIENT_TIMEOUT) -> Worker:
+        """Return a worker that has yet to join."""
+        return Worker(self._keys, self._log_reader, self._stopped, options, self._keys.thread.seconds(timeout))
+
+    def _read_without_workers(self, budget: TimeBudget) -> StoredConsumer:
+        stored, _ = self._keys.read(budget.left)
+        if stored.workers:
+            raise RejectedError(f"consumer {self.name!r} has workers: stop them first")
+        return stored
+
+    def _first_revision(self, budget: TimeBudget) -> int:
+        return self._log_reader.first_revision(node="", needs_quorum=True, timeout=budget.left)
+
+    def _end_revision(self, budget: TimeBudget) -> int:
+        return self._log_reader.end_revision(node="", needs_quorum=True, timeout=budget.left)
 
     def _resume(self, is_meant: Callable[[str, int], bool], timeout: float | timedelta, skipped_count: int) -> int:
         """Resume the parked streams that are selected by name and revision, and return how many."""

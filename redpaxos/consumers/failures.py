@@ -1,12 +1,12 @@
-"""Count and log the failed calls for one entry, and time the pauses between them."""
+"""Count and log failed calls, and time the pauses between them."""
 
 import logging
+import math
 import traceback
+from collections.abc import Iterator
+from contextlib import contextmanager
 
-from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.consumers.waiting import alarm
 from redpaxos.paxos.values import Entry
-from redpaxos.rpc.futures import Reply
 from redpaxos.support.text import printable
 
 log = logging.getLogger("redpaxos.consumers")
@@ -15,37 +15,88 @@ FIRST_PAUSE_SECONDS = 0.5
 _LAST_PAUSE_SECONDS = 30.0
 _ERROR_CHARACTERS = 200
 
+DEATHS = "workers lost while handling this entry"
+"""The start of the stored error of an entry that kills its workers."""
+
 
 class CommandError(Exception):
     """An external command has failed, so a traceback would explain nothing."""
 
 
+class AbandonedCallError(TimeoutError):
+    """A call has exceeded its time limit and cannot be interrupted, so only an operator may repeat it."""
+
+
+def abandoned_after(seconds: float) -> AbandonedCallError:
+    """Return the error of a call that is abandoned at this time limit."""
+    return AbandonedCallError(f"the call exceeded its time limit of {seconds:g} s, and may still be running")
+
+
+def is_safe_to_repeat(error: str) -> bool:
+    """Return whether a call for an entry with this stored error would neither overlap another nor kill the worker."""
+    return not error.startswith((DEATHS, f"{AbandonedCallError.__name__}:"))
+
+
 class Failures:
     """The failed calls for one entry."""
 
-    def __init__(self, keys: ConsumerKeys, entry: Entry) -> None:
+    def __init__(self, entry: Entry, attempts: int) -> None:
         self.entry = entry
         self.count = 0
         self.error = ""
-        self.pause: Reply[None] = Reply()  # Done once the next call may start.
-        self._keys = keys
-        self._pause_seconds = FIRST_PAUSE_SECONDS
+        self.pause_seconds = 0.0
+        self.is_abandoned = False
+        self._attempts = attempts
 
-    def add(self, error: Exception) -> None:
-        """Log a failure, and start the pause that follows it."""
+    @property
+    def is_exhausted(self) -> bool:
+        """Whether the entry's stream should be parked."""
+        return self.is_abandoned or self.count >= self._attempts
+
+    def add(self, error: BaseException) -> None:
+        """Count a failure, and set the pause that follows it."""
         self.count += 1
-        self.error = _describe(error)
-        self.pause = alarm(self._keys.thread, self._pause_seconds)
-        self._pause_seconds = min(2 * self._pause_seconds, _LAST_PAUSE_SECONDS)
-        shows_traceback = self.count == 1 and self.error.isprintable() and _has_useful_traceback(error)
-        log.warning(
-            "consumer %s: attempt %d failed for %s: %s",
-            self._keys.name,
-            self.count,
-            place_of(self.entry),
-            printable(self.error),
-            exc_info=error if shows_traceback else None,
-        )
+        self.error = describe(error)
+        self.is_abandoned = isinstance(error, AbandonedCallError)
+        doubled = min(2 * self.pause_seconds, _LAST_PAUSE_SECONDS) or FIRST_PAUSE_SECONDS
+        self.pause_seconds = math.inf if self.is_abandoned else doubled
+
+
+def log_failure(name: str, what: str, error: BaseException, *, with_traceback: bool) -> None:
+    """Log what has failed, and why."""
+    if not log.isEnabledFor(logging.WARNING):
+        return
+    text = printable(describe(error))
+    shown = None
+    if with_traceback and not isinstance(error, (CommandError, AbandonedCallError)):
+        # A traceback may quote an entry, and `logging` does not escape control characters.
+        whole = "".join(traceback.format_exception(error))
+        escaped = printable(whole, keep="\n\t")
+        if escaped == whole:
+            shown = error
+        else:
+            text += "\n" + escaped.rstrip()
+    log.warning("consumer %s: %s: %s", name, what, text, exc_info=shown)
+
+
+def log_parked(name: str, entry: Entry) -> None:
+    """Log that a stream is parked at this entry, with the remedies."""
+    remedies = (
+        f"fix the cause and run `redpaxos consumer retry {name}` (retry_parked retries ordinary errors by itself), "
+        f"or drop the entry with `redpaxos consumer skip {name} {entry.revision}`"
+    )
+    log.error("consumer %s has parked %s: %s", name, place_of(entry), remedies)
+
+
+@contextmanager
+def logging_end(name: str, *, follow: bool) -> Iterator[None]:
+    """Log the error that ends a following worker, because a program rarely awaits the task or future that runs one."""
+    try:
+        yield
+    except Exception as error:
+        if follow:
+            log.error("consumer %s: a worker has ended with %s", name, printable(_summary(error)))
+        raise
 
 
 def place_of(entry: Entry) -> str:
@@ -53,17 +104,14 @@ def place_of(entry: Entry) -> str:
     return f"stream {entry.stream!r} at revision {entry.revision}"
 
 
-def _describe(error: Exception) -> str:
+def describe(error: BaseException) -> str:
     """Return the error's type and message, as short and valid Unicode."""
+    return _summary(error)[:_ERROR_CHARACTERS].encode(errors="replace").decode()
+
+
+def _summary(error: BaseException) -> str:
     try:
         message = str(error)
     except Exception:
         message = ""
-    text = f"{type(error).__name__}: {message}" if message else type(error).__name__
-    return text[:_ERROR_CHARACTERS].encode(errors="replace").decode()
-
-
-def _has_useful_traceback(error: Exception) -> bool:
-    """Return whether to log the traceback. It may quote an entry, and `logging` does not escape control characters."""
-    text = "".join(traceback.format_exception(error))
-    return not isinstance(error, CommandError) and printable(text, keep="\n\t") == text
+    return f"{type(error).__name__}: {message}" if message else type(error).__name__

@@ -1,13 +1,13 @@
-"""Check a handler, and call it on a thread. An entry must never count as handled before its work is done."""
+"""Check a handler, and wait for its outcome. An entry must never count as handled before its work is done."""
 
 import inspect
+from asyncio import CancelledError
 from collections.abc import Callable
 from concurrent.futures import Future
-from contextlib import closing
+from typing import Any
 
 import pykka
 
-from redpaxos.consumers.worker import Worker
 from redpaxos.decisions import Decision
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.values import Entry
@@ -21,8 +21,10 @@ class UnusableHandlerError(RejectedError):
     """The handler cannot handle any entry."""
 
 
-FATAL_ERRORS = (pykka.ActorDeadError, UnusableHandlerError)
-"""These are not the fault of an entry, so they end the run and park nothing."""
+def is_fatal(error: BaseException) -> bool:
+    """Return whether a handler's error is not the fault of an entry, so that it ends the run and parks nothing."""
+    is_ordinary = isinstance(error, (Exception, CancelledError))
+    return not is_ordinary or isinstance(error, (pykka.ActorDeadError, UnusableHandlerError))
 
 
 def check_handler(handler: object) -> None:
@@ -51,14 +53,19 @@ def waiter_of(result: object) -> Callable[[], object] | None:
     return None
 
 
-def blocking_call(handler: Callable[[Decision], object]) -> Callable[[Entry], None]:
+def to_batch(entries: list[Entry]) -> list[Decision]:
+    """Return the argument of a handler of batches."""
+    return [to_decision(entry, mine=False) for entry in entries]
+
+
+def blocking_call(handler: Callable[[Any], object], *, is_batch: bool) -> Callable[[list[Entry]], None]:
     """Return a function that calls the handler and waits for its outcome. Raises RejectedError for a wrong handler."""
     check_handler(handler)
     if inspect.iscoroutinefunction(handler):
         raise RejectedError(_NEEDS_ASYNCIO)
 
-    def call(entry: Entry) -> None:
-        result = handler(to_decision(entry, mine=False))
+    def call(entries: list[Entry]) -> None:
+        result = handler(to_batch(entries) if is_batch else to_decision(entries[0], mine=False))
         if result is None:
             return
         while (wait := waiter_of(result)) is not None:
@@ -69,20 +76,3 @@ def blocking_call(handler: Callable[[Decision], object]) -> Callable[[Entry], No
             raise UnusableHandlerError(_NEEDS_ASYNCIO)
 
     return call
-
-
-def drive(worker: Worker, call: Callable[[Entry], None]) -> None:
-    """Run a worker on this thread."""
-    try:
-        while worker.prepare():
-            for entry in worker.ready():
-                try:
-                    call(entry)
-                except FATAL_ERRORS:
-                    raise
-                except Exception as error:
-                    worker.fail(error)
-                    break
-    finally:
-        with closing(worker):
-            worker.leave()

@@ -12,6 +12,10 @@ from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.rpc.kv_messages import expect
 
 
+class RecordTooLargeError(RejectedError):
+    """The record exceeds the nodes' `value_bytes`."""
+
+
 class ConsumerKeys:
     """The keys of one consumer.
 
@@ -51,7 +55,12 @@ class ConsumerKeys:
         if claim is not None:
             included.add(claim.token)
         deletions = [Delete(self._progress_key(token)) for token in included]
-        branch = self._execute(stored, claim, [Put(self.root + RECORD, encode(stored.record)), *deletions], timeout)
+        try:
+            branch = self._execute(stored, claim, [Put(self.root + RECORD, encode(stored.record)), *deletions], timeout)
+        except RejectedError as error:
+            if "bytes, at most" in str(error):
+                raise RecordTooLargeError(f"the consumer's state exceeds the nodes' value_bytes: {error}") from None
+            raise
         return branch.revision if branch.succeeded else 0
 
     def write_progress(self, stored: StoredConsumer, claim: Holding, progress: Progress, timeout: float) -> int:

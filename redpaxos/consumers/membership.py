@@ -3,261 +3,243 @@
 Everything that a worker knows is valid only while its claim lasts. After losing the claim, it discards this object.
 """
 
-import logging
 import math
-from collections import Counter
 from collections.abc import Iterator
 from time import monotonic
-from typing import NamedTuple
 
-from redpaxos.consumers.failures import Failures, place_of
+from redpaxos.consumers.calls import Call
+from redpaxos.consumers.commits import ClaimEndedError, Commits, copy_of
+from redpaxos.consumers.failures import DEATHS, log_parked
 from redpaxos.consumers.feed import Feed
-from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.consumers.shares import deaths_at, park, rebalance, share_of
-from redpaxos.consumers.waiting import alarm, wait_for_any
-from redpaxos.errors import RejectedError, TrimmedError
-from redpaxos.locks.claims import await_change
+from redpaxos.consumers.job import Job
+from redpaxos.consumers.lanes import COMMIT_COUNT, Lanes
+from redpaxos.consumers.losses import Losses
+from redpaxos.consumers.probes import Probes
+from redpaxos.consumers.scheduler import Scheduler
+from redpaxos.consumers.shares import Share, advance_exactly, deaths_at, park, position_of, rebalance, share_of
+from redpaxos.consumers.waiting import alarm, cancel, wait_for_any
+from redpaxos.errors import TrimmedError
 from redpaxos.locks.holding import Holding
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, SHARED, Progress, Record, Shard, StoredConsumer, shard_of
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Progress, Record, Shard, StoredConsumer, shard_of
 from redpaxos.paxos.machines.kv.messages import encode
 from redpaxos.paxos.values import Entry
-from redpaxos.rpc.futures import Reply
-from redpaxos.rpc.log_reader import LogReader
-from redpaxos.rpc.selection_reader import SelectionReader
 
-log = logging.getLogger("redpaxos.consumers")
-
-COMMIT_COUNT = 1000
-"""The most calls between two commits, and so the most that a lost worker repeats."""
 _COMMIT_SECONDS = 1.0
-
-
-class ClaimEndedError(Exception):
-    """The worker's claim has ended, so others may have taken over."""
-
-
-class Job(NamedTuple):
-    """What a worker is to do."""
-
-    keys: ConsumerKeys
-    log_reader: LogReader
-    prefix: str
-    attempts: int
-    end_revision: float  # The run ends when the whole consumer reaches this revision, which may be infinite.
-    request_seconds: float
-
-    def read(self, timeout: float) -> tuple[StoredConsumer, int]:
-        """Return the consumer and the store's revision. Raises RejectedError unless it exists with this prefix."""
-        stored, revision = self.keys.read(timeout)
-        if stored.record.prefix != self.prefix:
-            problem = f"consumer {stored.name!r} has the prefix {stored.record.prefix!r}, not {self.prefix!r}"
-            raise RejectedError(f"{problem}: use another name, or delete the consumer")
-        return stored, revision
+_STRAGGLER_OVERHEAD_BYTES = 16
 
 
 class Membership:
     """One claim's work. An exception may interrupt any method, and leave() is still correct afterwards."""
 
     def __init__(self, job: Job, claim: Holding) -> None:
-        self.call: tuple[Entry, float] | None = None  # The running call's entry and start time.
         self._job = job
         self._claim = claim
         self._thread = job.keys.thread
-        self._reader = SelectionReader(
-            self._thread, job.log_reader, node="", needs_quorum=True, timeout=job.request_seconds
-        )
-        self._feed = Feed(self._reader, Record(job.prefix, [Shard(1)] * SHARD_COUNT), claim.token)
-        self._failures: Failures | None = None
+        self._commits = Commits(job, claim)
+        self._lanes = Lanes(keeps_log_order=not job.options.concurrency)
+        self._probes = Probes(job)
+        self._losses = Losses(job.options, claim.token)
+        self.scheduler = Scheduler(job, self._lanes, self._probes, self._losses)
+        unowned = Record(job.options.prefix, [Shard(1)] * SHARD_COUNT)
+        self._feed = Feed(job.new_reader(), unowned, share_of(unowned, claim.token), {})
 
-        self._stored: StoredConsumer | None = None  # As of the last commit; None if it must be read again.
-        self._changed: Reply[None] = Reply()  # Done once the keys may have changed.
-        self._is_unsure = False  # Whether a write had an unknown outcome, and might still be executed.
+        self._wanted_count = 0  # The worker has more shards than this only while running calls hold them.
         self._committed_position = 0
-        self._uncommitted_count = 0
         self._commit_due = alarm(self._thread, _COMMIT_SECONDS)
-
-        self._lost_owners: dict[int, int] = {}  # For each of this worker's shards whose calls are recorded.
-        self._recorded_counts: Counter[int] = Counter()  # The successful recorded calls, by lost owner.
-        self._recorded_call: dict[int, int] = {}  # As in Progress.calls.
 
     # ---- calling -----------------------------------------------------------------------------------------------------
 
     def prepare(self) -> bool:
-        """Wait until a call may start. Return False if the job is done. Raises ClaimEndedError."""
-        self.call = None
+        """Wait until a call may start. Return False if the job is done or has failed. Raises ClaimEndedError."""
         while True:
-            pause = self._pause()
+            self.scheduler.collect()
+            if self._job.failed.done():
+                return False
+            entry = self.scheduler.peek()
+            stored = self._commits.stored
             if monotonic() >= self._claim.sure_until():
                 self._confirm_claim()
-            elif self._stored is None or self._needs_commit():
-                self._commit(is_leaving=False)
-            elif self._awaits_others() and self._stored.record.position >= self._job.end_revision:
+            elif stored is None or self._needs_commit(entry):
+                self._commit(entry, is_leaving=False)
+            elif self._awaits_others() and self._is_done(stored.record):
                 return False
-            elif pause is not None:
-                wait_for_any(self._changed, pause)
-            elif self._feed.entries:
+            elif self._probes.is_due:
+                self._probes.begin_round(stored.record, self._feed.share)
+                self.scheduler.needs_commit = True  # A commit ends the round if it is empty.
+            elif entry is not None:
                 return True
-            elif self._feed.share.shards:
-                self._fetch()
             else:
-                wait_for_any(self._changed)
+                self._fetch_or_wait()
 
-    def ready(self, stopped: Reply[None]) -> Iterator[Entry]:
-        """Yield entries until prepare() is needed again. An entry counts as handled once the next one is requested."""
-        entries = self._feed.entries
+    def calls(self) -> Iterator[Call]:
+        """Yield the calls that may start, until prepare() is needed again."""
+        scheduler = self.scheduler
+        ended = scheduler.ended
+        uncommitted = self._lanes.uncommitted
+        stopped = self._job.stopped.outcomes
+        changed = self._commits.changed.outcomes
+        due = self._commit_due.outcomes
+        is_recording = bool(self._losses.recorded_shards)
         sure_until = self._claim.sure_until()
-        while entries and not stopped.outcomes:
-            now = monotonic()
-            if now >= sure_until:
+        while not stopped and (entry := scheduler.peek()) is not None and (now := monotonic()) < sure_until:
+            yield scheduler.start(entry, now)
+            while ended:
+                scheduler.apply_outcome()
+            if scheduler.needs_commit or is_recording or changed or due or len(uncommitted) >= COMMIT_COUNT:
                 return
-            self.call = entries[0], now
-            yield entries[0]
-            entries.popleft()
-            self._uncommitted_count += 1
-            if self._lost_owners:
-                self._recorded_counts.update(self._lost_owners[number] for number in self._recorded_call)
-                return
-            if self._uncommitted_count >= COMMIT_COUNT or self._commit_due.outcomes or self._changed.outcomes:
-                return
-
-    def fail(self, error: Exception) -> None:
-        """Count a failed call for the entry that ready() has last yielded."""
-        self._failures = self._next_failures() or Failures(self._job.keys, self._feed.entries[0])
-        self._failures.add(error)
-        self._stored = None  # The commit that follows may park the stream.
 
     def leave(self) -> None:
-        """Commit the finished calls, and release all shards. Raises ClaimEndedError."""
-        self.call = None
-        if self._stored is not None and not self._feed.share.shards:
+        """Await the running calls, commit, and release all shards. Raises ClaimEndedError."""
+        self.scheduler.drain()
+        stored = self._commits.stored
+        if stored is not None and not share_of(stored.record, self._claim.token).shards:
             return
-        while not self._commit(is_leaving=True):
+        while not self._commit(None, is_leaving=True):
             pass
 
-    def stop_watching(self) -> None:
-        """End the watch of the keys, without waiting."""
-        self._thread.post(self._thread.engine.loop.cancel, self._changed)
+    def close(self) -> None:
+        """End all work in the background, without waiting."""
+        cancel(self._thread, self._commits.changed)
+        cancel(self._thread, self._probes.alarm)
+        self._feed.close()
 
-    def _next_failures(self) -> Failures | None:
-        """Return the failures of the next entry, if it has any."""
-        failures = self._failures
-        return failures if failures and self._feed.entries and failures.entry.revision == self._feed.position else None
+    def _position(self) -> int:
+        """Return the revision below which the share is handled, except for parked streams."""
+        return min([self._feed.position, *self._lanes.positions().values()])
 
-    def _pause(self) -> Reply[None] | None:
-        """Return the end of the pause for which the next entry waits, if any."""
-        failures = self._next_failures()
-        return failures.pause if failures and not failures.pause.done() else None
+    def _has_reached_end(self) -> bool:
+        end = self._job.end_revision
+        return self._feed.position >= end and self._position() >= end
 
     def _awaits_others(self) -> bool:
         """Return whether the run is to end as soon as the other workers have reached its end too."""
-        end = self._job.end_revision
-        return end < math.inf and (self._feed.position >= end or not self._feed.share.shards)
+        return self._job.end_revision < math.inf and (not self._feed.share.shards or self._has_reached_end())
+
+    def _is_done(self, record: Record) -> bool:
+        return record.position >= self._job.end_revision and not self._probes.is_busy
 
     def _confirm_claim(self) -> None:
         if not self._claim.holds(self._job.request_seconds):
             raise ClaimEndedError
 
-    def _fetch(self) -> None:
-        deadlines = [self._commit_due] if self._feed.position > self._committed_position else []
+    def _fetch_or_wait(self) -> None:
+        feed = self._feed
+        events = [self._commits.changed, self._probes.alarm]
+        if self._may_have_progress():
+            events.append(self._commit_due)
+        needs_page = feed.share.shards and not feed.entries and feed.position < self._lanes.barrier()
         try:
-            self._feed.fetch(self._changed, *deadlines)
+            if feed.arrival is not None and feed.arrival.done():
+                feed.take_arrival()
+            elif not needs_page or feed.arrival is not None:
+                arrivals = [] if feed.arrival is None else [feed.arrival]
+                wait_for_any(*events, *arrivals, self.scheduler.ended.arrival, until=self.scheduler.wake_time)
+            elif self._lanes.open or self.scheduler.running:
+                feed.fetch_in_background()
+            else:
+                feed.fetch(*events)
         except TrimmedError:
             self._confirm_claim()  # Retention does not wait for a lost worker.
             raise
+        room_bytes = self._job.lane_bytes * len(feed.share.shards)
+        self._lanes.capacity = room_bytes // (feed.longest_name_bytes + _STRAGGLER_OVERHEAD_BYTES)
 
     # ---- committing --------------------------------------------------------------------------------------------------
 
-    def _needs_commit(self) -> bool:
-        position = self._feed.position
-        is_due = self._commit_due.done() or self._uncommitted_count >= COMMIT_COUNT
+    def _may_have_progress(self) -> bool:
+        return self._feed.position > self._committed_position or bool(self._lanes.open or self.scheduler.running)
+
+    def _needs_commit(self, entry: Entry | None) -> bool:
+        has_surplus = len(self._feed.share.shards) > self._wanted_count
         return (
-            self._changed.done()
-            or (is_due and position > self._committed_position)
-            or self._committed_position < self._job.end_revision <= position
-            or self._call_to_record() != self._recorded_call
+            self._commits.changed.done()
+            or self.scheduler.needs_commit
+            or len(self._lanes.uncommitted) >= COMMIT_COUNT
+            or (self._commit_due.done() and self._may_have_progress())
+            or (self._committed_position < self._job.end_revision and self._has_reached_end())
+            or (has_surplus and len(self.scheduler.busy_shards()) <= self._wanted_count)
+            or self._call_to_record(entry) != self._losses.recorded_call
         )
 
-    def _call_to_record(self) -> dict[int, int]:
-        """Return the shard and revision of the call that is about to start, if it must be recorded."""
-        if not self._feed.entries or self._pause() is not None:
+    def _call_to_record(self, entry: Entry | None) -> dict[int, int]:
+        """Return the shard and revision of the call that runs or is about to start, if it must be recorded."""
+        if self.scheduler.running:
+            return self._losses.recorded_call
+        if entry is None or shard_of(entry.stream) not in self._losses.recorded_shards:
             return {}
-        number = shard_of(self._feed.entries[0].stream)
-        return {number: self._feed.position} if number in self._lost_owners else {}
+        return {shard_of(entry.stream): entry.revision}
 
-    def _commit(self, *, is_leaving: bool) -> bool:
-        """Store the progress, and bring the share up to date. Return False if another write came first."""
-        job = self._job
+    def _commit(self, entry: Entry | None, *, is_leaving: bool) -> bool:
+        """Store the positions, and bring the share up to date. Return False if another write came first.
+
+        `entry` is that of the call that is about to start.
+        """
         token = self._claim.token
-        share = self._feed.share
-        stored = self._take_stored()
-        record = stored.record
-        progress = Progress(token, self._feed.position, share.shards, share.resumed, self._call_to_record())
-        committed = encode(record)
-        record.advance(progress)
+        feed = self._feed
+        stored = self._commits.begin(watches_progress=self._awaits_others())
+        calls = self._call_to_record(entry)
+        record = copy_of(stored.record)
+        positions = feed.positions_ahead() | self._lanes.positions()
+        advance_exactly(record, token, feed.share, feed.position, exceptions=positions, calls=calls)
+
         advanced = encode(record)
-        has_parked = not is_leaving and self._park_if_hopeless(record)
-        self._end_recording(record)
+        parked = self._park(record, entry, is_leaving=is_leaving)
+        self._probes.store_outcomes(record)
+        self._clear_losses(record)
         self._seek_start(record)
-        is_done = is_leaving or record.position >= job.end_revision
-        rebalance(record, token, [] if is_done else list(stored.workers))
+        tokens = [] if is_leaving or self._is_done(record) else list(stored.workers)
+        self._wanted_count = rebalance(record, token, tokens, self.scheduler.busy_shards())
+        share = share_of(record, token, self._probes.running)
 
         # The progress of a new feed can be lower than the old feed's, so the record must absorb the old progress.
-        # Writing the record also invalidates any write whose outcome is unknown.
-        was_unsure = self._is_unsure
-        needs_new_feed = was_unsure or share_of(record, token) != share
-        revision = stored.revision
-        self._is_unsure = True
-        if needs_new_feed or encode(record) != advanced:
-            revision = job.keys.write_record(stored, self._claim, job.request_seconds)
-        elif advanced != committed:
-            revision = job.keys.write_progress(stored, self._claim, progress, job.request_seconds)
-        self._is_unsure = was_unsure and not revision
-        if not revision:
+        needs_new_feed = self._commits.is_unsure or not share.selects_as(feed.share)
+        has_fewer_stragglers = not positions and share != feed.share
+        if needs_new_feed or has_fewer_stragglers or encode(record) != advanced or self._is_far_ahead():
+            if not self._commits.write_record(stored._replace(record=record)):
+                return False
+            self._lanes.uncommitted.clear()
+            for each in parked:
+                log_parked(stored.name, each)
+            if needs_new_feed:
+                self._renew_feed(record, share)
+            else:
+                feed.share = share
+        elif not self._write_progress(stored, calls):
             return False
-
-        if has_parked:
-            place = place_of(self._feed.entries[0])
-            log.error("consumer %s has parked %s: see `redpaxos consumer ls`", stored.name, place)
-        if needs_new_feed:
-            self._feed = Feed(self._reader, record, token)
-        self._adopt(stored._replace(revision=revision))
+        self._adopt(record, has_new_shards=not share.shards <= feed.share.shards)
         return True
 
-    def _take_stored(self) -> StoredConsumer:
-        """Return the consumer for a commit to change. Until that commit succeeds, the worker keeps no copy."""
-        stored = self._stored
-        self._stored = None
-        if stored is not None and not self._changed.done() and not self._awaits_others():
-            return stored
-        stored, revision = self._job.read(self._job.request_seconds)
-        if self._claim.token not in stored.workers:
-            raise ClaimEndedError
-        self.stop_watching()
-        self._changed = Reply()
-        watched = self._job.keys.root + ("/" if self._awaits_others() else SHARED)
-        self._thread.start(self._changed, await_change, self._thread.engine, watched, revision, math.inf)
-        return stored
-
-    def _park_if_hopeless(self, record: Record) -> bool:
-        """Park the next entry's stream if the entry has had all its attempts. Return whether that was done."""
-        if not self._feed.entries:
+    def _write_progress(self, stored: StoredConsumer, calls: dict[int, int]) -> bool:
+        # This replaces the last progress, so it must name even the stragglers that have caught up since the record.
+        share = self._feed.share
+        progress = Progress(self._claim.token, self._position(), share.shards, share.resumed, calls)
+        if not self._commits.write_progress(stored, progress):
             return False
-        entry = self._feed.entries[0]
-        failures = self._next_failures()
-        if failures and failures.count >= self._job.attempts:
-            return park(record, self._claim.token, entry, failures.error)
-        if (count := deaths_at(record, entry)) >= self._job.attempts:
-            return park(record, self._claim.token, entry, f"workers lost while handling this entry: {count}")
-        return False
+        self._lanes.uncommitted = self._beyond_position()
+        return True
 
-    def _end_recording(self, record: Record) -> None:
-        """Stop recording the calls of shards that are past everything that their lost owner can have called."""
-        for number, lost_owner in self._lost_owners.items():
-            shard = record.shards[number]
-            is_past = self._feed.has_caught_up or self._recorded_counts[lost_owner] >= COMMIT_COUNT
-            if is_past and shard.owner == self._claim.token:
-                shard.lost_owner = 0
-                shard.calling = 0
+    def _beyond_position(self) -> set[int]:
+        """Return the uncommitted revisions that a progress key cannot cover, because they have passed a lane."""
+        position = self._position()
+        return {revision for revision in self._lanes.uncommitted if revision >= position}
+
+    def _is_far_ahead(self) -> bool:
+        """Return whether a commit must make room for more calls, and a progress key would make too little."""
+        return len(self._lanes.uncommitted) >= COMMIT_COUNT and len(self._beyond_position()) >= COMMIT_COUNT // 2
+
+    def _park(self, record: Record, entry: Entry | None, *, is_leaving: bool) -> list[Entry]:
+        """Park the streams whose entries have had all their attempts, and return those entries."""
+        # The shutdown itself may have caused a last failure.
+        errors = {each.entry: each.error for each in self.scheduler.exhausted() if each.is_abandoned or not is_leaving}
+        if entry is not None and (count := deaths_at(record, entry)) >= self._job.options.attempts:
+            errors[entry] = f"{DEATHS}: {count}"
+        return [each for each, error in errors.items() if park(record, self._claim.token, each, error)]
+
+    def _clear_losses(self, record: Record) -> None:
+        if self._losses.owners and not self._probes.is_busy:
+            exhausted = {each.entry.stream for each in self.scheduler.exhausted()}
+            lanes = {stream: first for stream, first in self._lanes.positions().items() if stream not in exhausted}
+            self._losses.clear_passed(record, self._feed.position, lanes, has_caught_up=self._feed.has_caught_up)
 
     def _seek_start(self, record: Record) -> None:
         """Move a new consumer to the start of the log.
@@ -270,19 +252,27 @@ class Membership:
             record.shards = [Shard(first) for _ in record.shards]
             record.seeks_start = False
 
-    def _adopt(self, stored: StoredConsumer) -> None:
+    def _renew_feed(self, record: Record, share: Share) -> None:
+        """Read a new share. The lanes that agree with the record stay, and their entries are not read again."""
+        old = self._feed
+        ahead = old.positions_ahead()
+        kept = {
+            stream: ahead.get(stream, old.position)
+            for stream, position in self._lanes.positions().items()
+            if share.selects(stream) and position_of(record, stream) == position
+        }
+        old.close()
+        # The feed is replaced first. Without their lanes, the old feed would count the other streams as handled.
+        self._feed = Feed(self._job.new_reader(), record, share, kept)
+        self._lanes.fresh = self._feed.entries
+        self.scheduler.keep(kept)
+
+    def _adopt(self, record: Record, *, has_new_shards: bool) -> None:
         """Continue from a successful commit."""
         share = self._feed.share
-        own = {number: stored.record.shards[number] for number in share.shards}
-        self._lost_owners = {number: shard.lost_owner for number, shard in own.items() if shard.lost_owner}
-        self._recorded_counts = Counter({owner: self._recorded_counts[owner] for owner in self._lost_owners.values()})
-        self._recorded_call = {number: shard.calling for number, shard in own.items() if shard.calling}
-        if self._failures is not None:
-            stream = self._failures.entry.stream
-            if stream in share.parked or shard_of(stream) not in own:
-                self._failures = None
-        self._committed_position = self._feed.position
-        self._uncommitted_count = 0
+        self._losses.adopt(record)
+        self._probes.adopt(record, share, has_new_shards=has_new_shards)
+        self.scheduler.adopt(may_start=len(share.shards) <= self._wanted_count)
+        self._committed_position = self._position()
         if self._commit_due.done():
             self._commit_due = alarm(self._thread, _COMMIT_SECONDS)
-        self._stored = stored

@@ -1,9 +1,9 @@
 """Change a consumer's record: divide the shards among the workers, and park streams. This performs no I/O."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Mapping, Sequence
 from typing import NamedTuple
 
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard, Straggler, shard_of
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Progress, Record, Shard, Straggler, shard_of
 from redpaxos.paxos.values import Entry
 
 STRAGGLER_COUNT = 100
@@ -17,35 +17,74 @@ class Share(NamedTuple):
     resumed: frozenset[str]
     parked: frozenset[str]
 
+    def selects(self, stream: str) -> bool:
+        """Return whether the feed of this share has a stream's entries."""
+        return shard_of(stream) in self.shards and stream not in self.parked
 
-def share_of(record: Record, token: int) -> Share:
-    """Return what the worker with this token owns."""
+    def selects_as(self, other: "Share") -> bool:
+        """Return whether both shares select the same streams."""
+        return self.shards == other.shards and self.parked == other.parked
+
+
+def share_of(record: Record, token: int, probed: Collection[str] = ()) -> Share:
+    """Return what the worker with this token owns.
+
+    A stream counts as parked while its probe runs, even if an operator has resumed it meanwhile.
+    """
     shards = frozenset(number for number, shard in enumerate(record.shards) if shard.owner == token)
     stragglers = frozenset(stream for stream in record.stragglers if shard_of(stream) in shards)
-    parked = stragglers.intersection(record.parked)
+    parked = stragglers.intersection([*record.parked, *probed])
     return Share(shards, stragglers - parked, parked)
 
 
-def rebalance(record: Record, token: int, tokens: Sequence[int]) -> None:
-    """Release or take shards until a worker has its equal part. A worker that is not among `tokens` releases all.
+def position_of(record: Record, stream: str) -> int:
+    """Return the revision below which a stream is handled."""
+    return record.stragglers.get(stream, record.shards[shard_of(stream)]).position
 
-    Only its owner releases a shard, and does so between calls. So calls for one stream never overlap, unless the owner
+
+def advance_exactly(
+    record: Record, token: int, share: Share, position: int, *, exceptions: Mapping[str, int], calls: dict[int, int]
+) -> None:
+    """Advance a share to `position`, and the streams in `exceptions` to positions of their own, as stragglers."""
+    parked = record.parked
+    own_positions = {
+        stream: max(own_position, position_of(record, stream))
+        for stream, own_position in exceptions.items()
+        if record.shards[shard_of(stream)].owner == token and stream not in parked
+    }
+    # A write with an unknown outcome may have added stragglers that the share does not list.
+    record.advance(Progress(token, position, share.shards, frozenset(filter(share.selects, record.stragglers)), calls))
+    for stream, own_position in own_positions.items():
+        if own_position == record.shards[shard_of(stream)].position:
+            record.stragglers.pop(stream, None)
+        else:
+            record.stragglers[stream] = Straggler(own_position)
+
+
+def rebalance(record: Record, token: int, tokens: Sequence[int], busy: Collection[int]) -> int:
+    """Release or take shards towards a worker's equal part, and return its size. It is 0 for one not among `tokens`.
+
+    Only its owner releases a shard, and never a `busy` one. So calls for one stream never overlap, unless the owner
     is lost. As few shards as possible move, because their new owner must read the log again from their position.
     """
     wanted_count = len(range(tokens.index(token), SHARD_COUNT, len(tokens))) if token in tokens else 0
-    own = [shard for shard in record.shards if shard.owner == token]
+    own = {number: shard for number, shard in enumerate(record.shards) if shard.owner == token}
+    idle = [shard for number, shard in own.items() if number not in busy]
     free = [shard for shard in record.shards if shard.owner not in tokens]
-    for shard in own[wanted_count:]:
+    for shard in idle[::-1][: max(0, len(own) - wanted_count)]:
         shard.owner = 0
         shard.calling = 0
     for shard in free[: max(0, wanted_count - len(own))]:
         if shard.owner:
             _note_loss(shard)
         shard.owner = token
+    return wanted_count
 
 
 def _note_loss(shard: Shard) -> None:
     """Have the shard's next calls recorded, and blame the recorded call that was running."""
+    if shard.lost_owner:  # A suspect marks a second loss, after which every kind of worker records its calls.
+        shard.suspect = shard.suspect or shard.position
     shard.lost_owner = shard.lost_owner or shard.owner
     if shard.calling:
         shard.death_count = shard.death_count + 1 if shard.calling == shard.suspect else 1
@@ -62,14 +101,14 @@ def deaths_at(record: Record, entry: Entry) -> int:
 def park(record: Record, token: int, entry: Entry, error: str) -> bool:
     """Park a stream at this entry if possible, and return whether that was done."""
     shard = record.shards[shard_of(entry.stream)]
-    straggler = record.stragglers.get(entry.stream)
     # A write with an unknown outcome may have released the shard, or parked an entry that has since been skipped.
-    if shard.owner != token or (straggler or shard).position != entry.revision:
+    if shard.owner != token or position_of(record, entry.stream) != entry.revision:
         return False
-    if straggler is None and len(record.stragglers) >= STRAGGLER_COUNT:
+    if len(record.parked.keys() - {entry.stream}) >= STRAGGLER_COUNT:
         return False
     record.stragglers[entry.stream] = Straggler(entry.revision, error)
-    shard.calling = 0
+    if shard.calling == entry.revision:
+        shard.calling = 0
     if shard.suspect == entry.revision:
         shard.death_count = 0  # A retry gets all attempts again.
     return True

@@ -33,6 +33,7 @@ class ConsumerStatus(Struct, frozen=True):
     - `lag` is the number of revisions that it has yet to pass, ignoring parked streams. That includes the entries of
       other prefixes, which an idle worker passes within 10 seconds.
     - `workers` has HOST:PID for each worker, and `parked` is ordered by revision.
+    - `trimmed` says whether a trim has removed entries that it needs. seek() lets it continue without them.
 
     >>> cluster.consumer("audit").run(print, follow=False)
     >>> [(status.name, status.lag) for status in cluster.consumers()]
@@ -45,23 +46,27 @@ class ConsumerStatus(Struct, frozen=True):
     lag: int
     workers: list[str]
     parked: list[ParkedStream]
+    trimmed: bool = False
 
 
-def status_of(stored: StoredConsumer, end_revision: int) -> ConsumerStatus:
-    """Return a consumer's status in a log with this end."""
+def status_of(stored: StoredConsumer, first_revision: int, end_revision: int) -> ConsumerStatus:
+    """Return a consumer's status in a log with these bounds. The start must be read before the consumer."""
     record = stored.record
     parked = [ParkedStream(stream, each.position, each.error) for stream, each in record.parked.items()]
     parked.sort(key=attrgetter("revision"))
     workers = list(stored.workers.values())
-    return ConsumerStatus(stored.name, record.prefix, record.next_revision, record.lag(end_revision), workers, parked)
+    lag = record.lag(end_revision)
+    is_trimmed = record.next_revision < first_revision and not record.seeks_start
+    return ConsumerStatus(stored.name, record.prefix, record.next_revision, lag, workers, parked, is_trimmed)
 
 
 def all_statuses(store: KeyValueStore, log_reader: LogReader, timeout: float) -> list[ConsumerStatus]:
     """Return the status of each consumer, sorted by name."""
     budget = TimeBudget(timeout)
-    consumers = _read_all(store, timeout)
+    first = log_reader.first_revision(node="", needs_quorum=True, timeout=timeout)
+    consumers = _read_all(store, budget.left)
     end = log_reader.end_revision(node="", needs_quorum=True, timeout=budget.left)
-    return [status_of(stored, end) for stored in consumers]
+    return [status_of(stored, first, end) for stored in consumers]
 
 
 def check_trim(store: KeyValueStore, before: int, timeout: float) -> None:

@@ -1,0 +1,121 @@
+"""What a worker is to do: the checked arguments of run(), and the consumer that they apply to."""
+
+from datetime import timedelta
+from typing import NamedTuple, TypedDict
+
+from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.errors import RejectedError
+from redpaxos.paxos.machines.kv.consumers import StoredConsumer
+from redpaxos.rpc.arguments import check_type, checked_number, checked_stream
+from redpaxos.rpc.futures import Reply, checked_seconds
+from redpaxos.rpc.log_reader import LogReader
+from redpaxos.rpc.selection_reader import SelectionReader
+
+Duration = float | timedelta
+
+RUNNING_COUNT = 1000
+"""The most entries in a worker's running calls."""
+
+
+class RunArguments(TypedDict, total=False):
+    """The arguments of Consumer.run() that do not affect the handler's type."""
+
+    prefix: str
+    from_revision: int | None
+    attempts: int
+    follow: bool
+    concurrency: int | None
+    time_limit: Duration | None
+    retry_parked: Duration | None
+    fail_fast: bool
+
+
+class Options(NamedTuple):
+    """The checked arguments of Consumer.run(). A number is 0 if it was not given."""
+
+    prefix: str
+    from_revision: int
+    attempts: int
+    follow: bool
+    concurrency: int
+    batch: int
+    limit_seconds: float
+    retry_seconds: float
+    fail_fast: bool
+    abandons: bool  # Whether the worker enforces the time limit, because nothing can interrupt its calls.
+
+    @property
+    def is_serial(self) -> bool:
+        """Whether the handler has only one entry at a time."""
+        return self.concurrency <= 1 and self.batch <= 1
+
+
+def checked_options(
+    *,
+    prefix: str,
+    from_revision: int | None,
+    attempts: int,
+    follow: bool,
+    concurrency: int | None,
+    batch: int | None,
+    time_limit: Duration | None,
+    retry_parked: Duration | None,
+    fail_fast: bool,
+    can_interrupt: bool,
+) -> Options:
+    """Return the arguments of run(), or raise RejectedError."""
+    check_type("attempts", attempts, int)
+    checked_number("attempts", attempts, lowest=1)
+    check_type("fail_fast", fail_fast, bool)
+    options = Options(
+        prefix="" if prefix == "" else checked_stream(prefix, "prefix"),
+        from_revision=checked_number("from_revision", from_revision, lowest=1) or 0,
+        attempts=attempts,
+        follow=follow,
+        concurrency=checked_number("concurrency", concurrency, lowest=1) or 0,
+        batch=checked_number("batch", batch, lowest=1) or 0,
+        limit_seconds=_optional_seconds("time_limit", time_limit),
+        retry_seconds=_optional_seconds("retry_parked", retry_parked),
+        fail_fast=fail_fast,
+        abandons=time_limit is not None and not can_interrupt,
+    )
+    if (product := (concurrency or 1) * (batch or 1)) > RUNNING_COUNT:
+        raise RejectedError(f"concurrency times batch must be at most {RUNNING_COUNT}, found {product}")
+    if options.batch and options.abandons:
+        problem = "batch cannot be combined with time_limit, because a thread cannot be interrupted"
+        raise RejectedError(f"{problem}: set a timeout in the handler, or use redpaxos.asyncio")
+    return options
+
+
+def _optional_seconds(name: str, duration: Duration | None) -> float:
+    if duration is None:
+        return 0.0
+    if not (seconds := checked_seconds(name, duration)):
+        raise RejectedError(f"{name} must be above 0 seconds, or None to turn it off")
+    return seconds
+
+
+class Job(NamedTuple):
+    """What a worker's memberships have in common."""
+
+    keys: ConsumerKeys
+    log_reader: LogReader
+    options: Options
+    stopped: Reply[None]
+    failed: Reply[None]  # Gets the error of a call that ends the run.
+    request_seconds: float
+    end_revision: float  # The run ends when the whole consumer reaches this revision, which may be infinite.
+    lane_bytes: int  # For each shard that the worker owns, its lanes may add this much to the record.
+
+    def read(self, timeout: float) -> tuple[StoredConsumer, int]:
+        """Return the consumer and the store's revision. Raises RejectedError unless it exists with this prefix."""
+        stored, revision = self.keys.read(timeout)
+        if stored.record.prefix != self.options.prefix:
+            problem = f"consumer {stored.name!r} has the prefix {stored.record.prefix!r}, not {self.options.prefix!r}"
+            raise RejectedError(f"{problem}: use another name, or delete the consumer")
+        return stored, revision
+
+    def new_reader(self) -> SelectionReader:
+        """Return a reader of the log, which only one thread may use at a time."""
+        thread = self.keys.thread
+        return SelectionReader(thread, self.log_reader, node="", needs_quorum=True, timeout=self.request_seconds)

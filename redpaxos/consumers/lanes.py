@@ -1,0 +1,169 @@
+"""Choose the entries of the next call, so that each stream stays in order while others pass it. This performs no I/O.
+
+An unhandled entry is always in the feed or in its stream's lane. It enters the lane before it leaves the feed, so the
+positions are right even after Ctrl-C. Each lane is running, paused or due, and the oldest due entry starts first.
+"""
+
+import math
+from collections import deque
+from collections.abc import Collection
+from heapq import heappop, heappush
+from itertools import islice
+from operator import attrgetter
+
+from redpaxos.paxos.values import Entry
+
+COMMIT_COUNT = 1000
+"""The most entries that a worker handles or passes beyond its committed positions, apart from running calls."""
+WAITING_BYTES = 32 * 1024 * 1024
+_PAUSED_COUNT = 100
+_ENTRY_OVERHEAD_BYTES = 400
+
+
+def bytes_of(entry: Entry) -> int:
+    """Estimate the memory that an entry occupies."""
+    return len(entry.value) + _ENTRY_OVERHEAD_BYTES
+
+
+class Lanes:
+    """A worker's lanes. With `keeps_log_order`, no entry passes a paused one."""
+
+    def __init__(self, *, keeps_log_order: bool) -> None:
+        self.fresh: deque[Entry] = deque()  # The feed's entries.
+        self.open: dict[str, deque[Entry]] = {}
+        self.capacity = 1  # How many lanes fit into the record.
+        self.uncommitted: set[int] = set()  # The revisions that count towards COMMIT_COUNT.
+        self._keeps_log_order = keeps_log_order
+        self._due: list[tuple[int, str]] = []  # A heap of first revisions, with their streams.
+        self._paused: list[tuple[float, str]] = []  # A heap of the times at which pauses end, with their streams.
+        self._failed: set[int] = set()  # The revisions of failed calls, which are not batched again.
+        self._waiting_bytes = 0  # The size of all entries but the first of each lane.
+
+    @property
+    def wake_time(self) -> float:
+        """When the next pause ends, or infinity."""
+        return self._paused[0][0] if self._paused else math.inf
+
+    def positions(self) -> dict[str, int]:
+        """Return the position of each stream that has a lane."""
+        return {stream: lane[0].revision for stream, lane in self.open.items() if lane}
+
+    def barrier(self) -> float:
+        """Return the revision from which on all entries must wait, or infinity."""
+        if self._keeps_log_order and self._paused:
+            return min(self.open[stream][0].revision for _, stream in self._paused)
+        return math.inf
+
+    def peek(self) -> Entry | None:
+        """Return the oldest entry that may start. Fresh entries that must wait move to their lanes."""
+        fresh = self.fresh
+        if not self.open:
+            return fresh[0] if fresh else None
+        barrier = self.barrier()
+        due = self._due[0][0] if self._due else math.inf
+        while fresh and fresh[0].revision < min(due, barrier) and self._has_room():
+            if fresh[0].stream not in self.open:
+                return fresh[0]
+            self._defer()
+        return self.open[self._due[0][1]][0] if due < barrier else None
+
+    def start(self, first: Entry, size: int) -> list[Entry]:
+        """Return up to `size` entries in log order, given the one that peek() has returned. Their lanes then run."""
+        if size > 1 and first.revision not in self._failed:
+            return self._start_batch(first, size)
+        if first.stream in self.open:
+            heappop(self._due)
+        else:
+            self.open[first.stream] = deque((first,))
+            self.fresh.popleft()
+        return [first]
+
+    def finish(self, entries: list[Entry]) -> None:
+        """Remove the entries of a successful call. An interrupted removal may be repeated."""
+        lanes = self.open
+        unfinished = {}
+        for entry in entries:
+            lane = lanes.get(entry.stream)
+            if not lane or lane[0] is not entry:
+                continue
+            lane.popleft()
+            self.uncommitted.add(entry.revision)
+            if lane:
+                self._waiting_bytes -= bytes_of(lane[0])
+                unfinished[entry.stream] = lane
+            else:
+                del lanes[entry.stream]
+        if self._failed:
+            self._failed.discard(entries[0].revision)
+        for stream in unfinished:
+            self._schedule(stream)
+
+    def split(self, entries: list[Entry]) -> None:
+        """Have the entries of a failed batch called one by one."""
+        self._failed.update(entry.revision for entry in entries)
+        for stream in {entry.stream for entry in entries}:
+            self._schedule(stream)
+
+    def pause(self, entry: Entry, until: float) -> None:
+        """Pause the lane of a failed entry."""
+        self._failed.add(entry.revision)
+        heappush(self._paused, (until, entry.stream))
+
+    def wake(self, now: float) -> None:
+        """End the pauses that are over."""
+        while self.wake_time <= now:
+            self._schedule(heappop(self._paused)[1])
+
+    def keep(self, streams: Collection[str]) -> None:
+        """Close the lanes of all other streams."""
+        self._due = sorted(each for each in self._due if each[1] in streams)
+        self._paused = sorted(each for each in self._paused if each[1] in streams)
+        for stream in self.open.keys() - streams:
+            lane = self.open.pop(stream)
+            self._waiting_bytes -= sum(map(bytes_of, islice(lane, 1, None)))
+            self._failed.difference_update(entry.revision for entry in lane)
+
+    def _has_room(self) -> bool:
+        """Return whether another entry may leave the feed. If not, the open lanes must drain first."""
+        return (
+            len(self.open) < self.capacity
+            and len(self._paused) < _PAUSED_COUNT
+            and self._waiting_bytes < WAITING_BYTES
+            and len(self.uncommitted) < COMMIT_COUNT
+        )
+
+    def _start_batch(self, first: Entry, size: int) -> list[Entry]:
+        entries = [] if first.stream in self.open else self.start(first, 1)
+        while self._due and len(entries) < size and self._due[0][0] not in self._failed:
+            entries += islice(self.open[heappop(self._due)[1]], size - len(entries))
+        streams = {entry.stream for entry in entries}
+        end = min(self.barrier(), self._due[0][0] if self._due else math.inf)
+        fresh = self.fresh
+        while fresh and len(entries) < size and fresh[0].revision < end and self._has_room():
+            entry = fresh[0]
+            if entry.stream not in self.open:
+                self.open[entry.stream] = deque((entry,))
+                fresh.popleft()
+                streams.add(entry.stream)
+            elif entry.stream in streams:
+                self._enqueue()
+            else:
+                self._defer()
+                continue
+            entries.append(entry)
+        return sorted(entries, key=attrgetter("revision"))
+
+    def _defer(self) -> None:
+        """Pass the next fresh entry, whose stream is busy."""
+        self.uncommitted.add(self.fresh[0].revision)
+        self._enqueue()
+
+    def _enqueue(self) -> None:
+        entry = self.fresh[0]
+        self.open[entry.stream].append(entry)
+        self.fresh.popleft()
+        self._waiting_bytes += bytes_of(entry)
+
+    def _schedule(self, stream: str) -> None:
+        if lane := self.open.get(stream):
+            heappush(self._due, (lane[0].revision, stream))
