@@ -14,7 +14,7 @@ from tests.helpers.needs import find_postgresql
 
 
 @contextmanager
-def postgresql_server():
+def postgresql_server(*, syncs=False):
     """Run a server that listens only on a Unix socket, and yield the socket's directory."""
     programs = find_postgresql()
     with tempfile.TemporaryDirectory() as directory:
@@ -23,8 +23,8 @@ def postgresql_server():
             shutil.chown(directory, "nobody")
             options["user"] = "nobody"
         initdb = [programs / "initdb", "--no-sync", "--no-locale", "-EUTF8", "-Atrust", "-Upostgres", "data"]
-        subprocess.run(initdb, check=True, **options)
-        command = [programs / "postgres", "-D", "data", "-F", "-h", "", "-k", directory]
+        subprocess.run(initdb, check=True, stdout=subprocess.DEVNULL, **options)
+        command = [programs / "postgres", "-D", "data", f"--fsync={syncs}", "-h", "", "-k", directory]
         probe = [programs / "pg_isready", "-q", "-h", directory, "-Upostgres"]
         with subprocess.Popen(command, **options) as server:
             try:
