@@ -2,6 +2,7 @@
 
 from collections import defaultdict
 from itertools import pairwise
+from time import monotonic
 from typing import NamedTuple
 
 
@@ -13,14 +14,29 @@ class Call(NamedTuple):
     version: int
 
 
-def problems_of(last_versions, calls, positions, freezes=(), loss_count=0):
+def calls_of(work, began, worker):
+    """Return a call for each entry of an entry or batch that was handled just now, keeping the batch's order."""
+    calls, streams = [], set()
+    for entry in entries_of(work):
+        ended = monotonic()
+        calls.append(Call(ended if entry.stream in streams else began, ended, worker, entry.stream, entry.version))
+        streams.add(entry.stream)
+    return calls
+
+
+def entries_of(work):
+    return work if isinstance(work, list) else [work]
+
+
+def problems_of(last_versions, calls, positions, freezes=(), *, loss_count=0, running_count=0):
     """Return the first example of each kind of problem.
 
-    `positions` are successive values of `next_revision`. `freezes` are pairs of a worker and a time at which it was
-    frozen: only its call at that time may overlap others. Each lost worker may repeat 1,000 entries.
+    `positions` are successive values of `next_revision`. `freezes` have a worker, a time at which it was frozen, and
+    how many entries it can run at once: only those may overlap others. Each lost worker may repeat 1,000 entries, plus
+    the `running_count` of its concurrent calls or batches.
     """
     problems = {}
-    frozen = {_current_call(calls, *freeze) for freeze in freezes}
+    frozen = {call for freeze in freezes for call in _current_calls(calls, *freeze)}
     by_stream = defaultdict(list)
     for call in sorted(calls):
         by_stream[call.stream].append(call)
@@ -41,14 +57,14 @@ def problems_of(last_versions, calls, positions, freezes=(), loss_count=0):
         if later < earlier:
             problems.setdefault("position", (earlier, later))
     repeat_count = len(calls) - len({(call.stream, call.version) for call in calls})
-    if repeat_count > 1000 * loss_count:
+    if repeat_count > (1000 + running_count) * loss_count:
         problems["repeats"] = repeat_count
     return problems
 
 
-def _current_call(calls, worker, time):
+def _current_calls(calls, worker, time, count):
     """A worker may freeze after it has checked its lease, and before the handler reads the clock."""
-    return min((call for call in calls if call.worker == worker and call.ended >= time), default=None)
+    return sorted(call for call in calls if call.worker == worker and call.ended >= time)[:count]
 
 
 def check(*history, **faults):

@@ -1,4 +1,5 @@
 from contextlib import closing
+from threading import Event
 
 import pytest
 
@@ -34,3 +35,11 @@ def client(nodes):
 def workers(client):
     with closing(Workers(client)) as workers:
         yield workers
+
+
+@pytest.fixture
+def released(workers):
+    """An event for handlers to hang on, which is set before the workers are awaited."""
+    event = Event()
+    yield event
+    event.set()

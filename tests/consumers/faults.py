@@ -1,23 +1,29 @@
 """`python -m tests.consumers.faults 100000`: consume entries while workers, the leader and Redis fail.
 
-Each of the three is killed and frozen, and retention trims right behind the consumer.
+Each of the three is killed and frozen, and retention trims right behind the consumer. With an odd seed, the workers
+have all kinds of options, and their handlers fail and hang.
 """
 
+import asyncio
 import math
 import os
 import signal
 import sys
 import time
 from argparse import ArgumentParser
+from collections import Counter
 from contextlib import ExitStack
 from functools import partial
+from itertools import cycle
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
 
 import redpaxos
+import redpaxos.asyncio
 from redpaxos.cli.demo.redis_server import start_child
-from tests.consumers.checker import Call, problems_of
+from redpaxos.consumers.failures import is_safe_to_repeat
+from tests.consumers.checker import Call, calls_of, entries_of, problems_of
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.parts import Ended, parse_arguments, spans, work_off
 from tests.helpers.servers import RedisServer, freeze
@@ -32,22 +38,60 @@ FAULTS = ["kill_worker", "freeze_worker", "stop_worker"] * 2 + [
 ]
 
 
-def work(url, path):
-    def handle(entry):
-        began = time.monotonic()
-        if entry.revision % 10 == 0:
-            time.sleep(0.01)
-        ledger.write(f"{began} {time.monotonic()} {os.getpid()} {entry.stream} {entry.version}\n")
+RECOVERY = {"attempts": 2, "retry_parked": 1}
+# Whether a worker uses asyncio, and its options. Each new worker takes the next kind.
+KINDS = [
+    (True, {"concurrency": 50, "time_limit": 3, **RECOVERY}),
+    (False, {"concurrency": 4, "batch": 50, **RECOVERY}),
+    (False, {"concurrency": 8, "time_limit": 3, **RECOVERY}),
+    (True, {"concurrency": 5, "batch": 100, "time_limit": 3, **RECOVERY}),
+    (False, {"batch": 500, **RECOVERY}),
+    (False, {"concurrency": 1, **RECOVERY}),
+]
 
-    with open(path, "a", buffering=1) as ledger, redpaxos.connect(url, cluster="test", timeout=math.inf) as client:
+
+def work(url, path, is_async, options):
+    def delay_of(work):
+        """Fail, or return how long the call takes. Some entries fail often enough to be parked, and some hang."""
+        revisions = [entry.revision for entry in entries_of(work)]
+        for revision in revisions if options else ():
+            if revision % 1000 == 0:
+                tries[revision] += 1
+                if revision % 7000 == 0 and tries[revision] == 1 and "time_limit" in options:
+                    return 3600
+                if tries[revision] <= (4 if revision % 5000 == 0 else 1):
+                    raise ConnectionError
+        return 0.01 if any(revision % 10 == 0 for revision in revisions) else 0
+
+    def note(work, began):
+        for call in calls_of(work, began, os.getpid()):
+            ledger.write(" ".join(map(str, call)).encode() + b"\n")
+
+    def handle(work):
+        began = time.monotonic()
+        if seconds := delay_of(work):
+            time.sleep(seconds)
+        note(work, began)
+
+    async def handle_in_task(work):
+        began = time.monotonic()
+        await asyncio.sleep(delay_of(work))
+        note(work, began)
+
+    tries = Counter()
+    with open(path, "ab", buffering=0) as ledger, redpaxos.connect(url, cluster="test", timeout=math.inf) as client:
         consumer = client.consumer("billing", ttl=TTL_SECONDS)
         signal.signal(signal.SIGTERM, lambda *_: consumer.stop())
-        consumer.run(handle)
+        if is_async:
+            asyncio.run(redpaxos.asyncio.Consumer(consumer).run(handle_in_task, **options))
+        else:
+            consumer.run(handle, **options)
 
 
 class Run:
-    def __init__(self, held, seed):
+    def __init__(self, held, seed, kinds):
         self.held, self.chance = held, Random(seed)
+        self.kinds, self.running_counts = cycle(kinds), {}
         directory = Path(held.enter_context(TemporaryDirectory()))
         self.ledger = directory / "calls"
         self.server = held.enter_context(RedisServer())
@@ -59,16 +103,22 @@ class Run:
         self.positions, self.freezes = [], []
 
     def start_worker(self):
-        code = f"from tests.consumers.faults import work; work({self.server.unix_url!r}, {str(self.ledger)!r})"
+        is_async, options = next(self.kinds)
+        arguments = self.server.unix_url, str(self.ledger), is_async, options
+        code = f"from tests.consumers.faults import work; work{arguments!r}"
         worker = start_child([sys.executable, "-c", code], sys.stderr.fileno())
         self.held.callback(worker.wait)
         self.held.callback(worker.kill)
+        self.running_counts[worker.pid] = options.get("concurrency", 1) * options.get("batch", 1)
         return worker
 
     def until(self, holds):
         def is_reached():
             status = self.client.consumer("billing").status()
             self.positions.append(status.next_revision)
+            for parked in status.parked:
+                if not is_safe_to_repeat(parked.error):  # Only these need an operator.
+                    self.client.consumer("billing").retry(parked.stream)
             time.sleep(0.05)
             return holds(status)
 
@@ -89,7 +139,7 @@ class Run:
     def freeze_worker(self):
         frozen, *others = self.workers
         freeze(frozen.pid)
-        self.freezes.append((frozen.pid, time.monotonic()))
+        self.freezes.append((frozen.pid, time.monotonic(), self.running_counts[frozen.pid]))
         self.await_workers(others)
         time.sleep(self.chance.random())
         frozen.send_signal(signal.SIGCONT)
@@ -120,7 +170,7 @@ def part(seed, entry_count):
     batch_count = max(5, math.ceil(entry_count / len(FAULTS) / 1000))  # A smaller backlog is gone before its fault.
     last_version = 5 * batch_count * len(FAULTS)
     with ExitStack() as held:
-        run = Run(held, seed)
+        run = Run(held, seed, KINDS if seed % 2 else [(False, {})])
         try:
             for fault in run.chance.sample(FAULTS, len(FAULTS)):
                 run.await_workers(run.workers)
@@ -130,12 +180,14 @@ def part(seed, entry_count):
                 run.chance.shuffle(run.workers)
                 getattr(run, fault)()
             run.await_workers(run.workers)
-            run.until(lambda status: not status.lag and run.client.first_revision() == status.next_revision - 100)
+            run.until(lambda status: not status.lag and not status.parked)
+            run.until(lambda status: run.client.first_revision() == status.next_revision - 100)
         except (AssertionError, redpaxos.RedpaxosError) as error:
             return Ended(f"no progress around {fault}: {error!r}", is_wrong=True)
         calls = run.calls()
     # Four faults lose one worker, and the four outages may each lose all three.
-    problems = problems_of(dict.fromkeys(STREAMS, last_version), calls, run.positions, run.freezes, loss_count=16)
+    losses = {"loss_count": 16, "running_count": max(run.running_counts.values()) if seed % 2 else 0}
+    problems = problems_of(dict.fromkeys(STREAMS, last_version), calls, run.positions, run.freezes, **losses)
     if len(calls) == last_version * len(STREAMS):
         problems["setup"] = "nothing was repeated, so no fault has hit a busy worker"
     text = f"{len(calls):,} calls for {last_version * len(STREAMS):,} entries under {len(FAULTS)} faults"

@@ -1,12 +1,17 @@
-"""The command line with one process for each role under the manual's ACL, and an upgrade from 0.8."""
+"""The command line, also with one process for each role under the manual's ACL, and earlier releases."""
 
 import json
 import subprocess
 import sys
+from contextlib import closing
 
 import pytest
+from click.testing import CliRunner
 
+import redpaxos
 from redpaxos import RejectedError
+from redpaxos.cli import cli
+from tests.consumers.workers import Workers, failing
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.servers import RedisServer
 from tests.project.manual.pages import blocks
@@ -69,3 +74,54 @@ def test_a_consumer_needs_the_upgrade_and_old_clients_see_none_of_its_keys(redis
         eventually(lambda: client.consumer("billing").run(seen.append, follow=False), 60)
         assert [entry.value for entry in seen] == ["b", "c"]
         assert old("len(list(client.kv.items(timeout=60)))") == 0
+
+
+def test_commands_run_in_batches_and_end_at_their_time_limit_or_with_their_worker(redis_server, tmp_path):
+    def words(verb, *rest):
+        return ["consumer", verb, "--cluster", cluster.name, "--redis", redis_server.url, "--timeout", "60", *rest]
+
+    def manage(*rest):
+        return CliRunner().invoke(cli, words(*rest))
+
+    def start(name, options, script):
+        command = [sys.executable, "-m", "redpaxos", *words("run", name, *options.split(), "--", "sh", "-c", script)]
+        return subprocess.Popen(command, stdout=subprocess.PIPE, text=True)
+
+    with Cluster(redis_server, tmp_path, ["n1"], "consumer-commands") as cluster, cluster.client() as client:
+        cluster.start()
+        client.append_to_streams({"a": [0] * 5, "b": [0] * 5}, timeout=60)
+        # The output ends only once every process that has inherited it has ended.
+        with start("billing", "--concurrency 2 --time-limit 0.3 --attempts 1 --no-follow", "sleep 100 & wait") as hung:
+            hung.communicate(timeout=60)
+        assert manage("ls").stdout.count("sh exceeded its time limit of 0.3 s") == 2
+        mistyped = manage("retry", "billing", "c")
+        assert (mistyped.exit_code, "'c' is not parked" in mistyped.stderr) == (0, True)
+        with start("billing", "--batch 4 --retry-parked 1m --no-follow", "wc -l") as fixed:
+            assert fixed.communicate(timeout=60)[0].split() == ["1", "1", "4", "4"]
+
+        assert [manage("seek", "billing", target).exit_code for target in ("soon", "12", "end", "2")] == [2, 3, 0, 0]
+        client.trim(4, force=True)
+        assert "overtaken" in manage("ls").stdout
+        assert manage("seek", "billing", "start").stdout == "moved consumer billing to revision 4\n"
+        assert "overtaken" not in manage("ls").stdout
+
+        with start("billing", "--concurrency 2", "read -r entry; echo; exec sleep 100") as killed:
+            assert killed.stdout.read(2) == "\n\n"
+            killed.kill()
+            killed.communicate(timeout=60)
+
+
+def test_a_worker_of_release_9_takes_over_the_streams_that_others_have_passed(redis_server, tmp_path, releases):
+    with (
+        Cluster(redis_server, tmp_path, ["n1"], "mixed-workers") as cluster,
+        redpaxos.connect(redis_server.url, cluster=cluster.name, timeout=60) as client,
+        releases[9].client(cluster) as old,
+        closing(Workers(client)) as workers,
+    ):
+        cluster.start(release=releases[9])
+        workers.append(50, 3)
+        new = workers.start(failing(2, 31, 99), concurrency=4, batch=10, attempts=1000)
+        workers.until(lambda _: len(workers.calls) == 144)
+        workers.stop(new)
+        old("seen = []; client.consumer('billing', ttl=60).run(seen.append, follow=False)")
+        assert old("[entry.revision for entry in seen]") == [2, 3, 31, 32, 33, 99]

@@ -1,10 +1,13 @@
 """Workers on threads, which record their calls for the checker."""
 
+import asyncio
+import inspect
 from collections import Counter
 from concurrent.futures import ThreadPoolExecutor
 from time import monotonic
 
-from tests.consumers.checker import Call, check
+import redpaxos.asyncio
+from tests.consumers.checker import calls_of, check, entries_of
 from tests.helpers.cluster import eventually
 
 
@@ -23,15 +26,25 @@ class Workers:
         self.client.append_to_streams(values)
         self.last_versions.update(dict.fromkeys(values, count))
 
-    def start(self, handler=lambda entry: None, *, client=None, ttl=60, **options):
+    def start(self, handler=lambda entry: None, *, client=None, ttl=60, is_async=False, **options):
         consumer, number = (client or self.client).consumer("billing", ttl=ttl), len(self.runs)
 
-        def handle(entry):
+        def handle(work):
             began = monotonic()
-            handler(entry)
-            self.calls.append(Call(began, monotonic(), number, entry.stream, entry.version))
+            handler(work)
+            self.calls.extend(calls_of(work, began, number))
 
-        self.runs[consumer] = self._pool.submit(consumer.run, handle, **options)
+        async def handle_in_task(work):
+            began = monotonic()
+            result = handler(work)
+            await (result if inspect.isawaitable(result) else asyncio.sleep(0))
+            self.calls.extend(calls_of(work, began, number))
+
+        if is_async or inspect.iscoroutinefunction(handler):
+            run = redpaxos.asyncio.Consumer(consumer).run(handle_in_task, **options)
+            self.runs[consumer] = self._pool.submit(asyncio.run, run)
+        else:
+            self.runs[consumer] = self._pool.submit(consumer.run, handle, **options)
         return consumer
 
     def drain(self, *handler, **options):
@@ -60,8 +73,8 @@ class Workers:
 
 
 def failing(*revisions):
-    def handle(entry):
-        if entry.revision in revisions:
+    def handle(work):
+        if any(entry.revision in revisions for entry in entries_of(work)):
             raise ValueError("declined")
 
     return handle

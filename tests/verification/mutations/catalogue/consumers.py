@@ -1,16 +1,20 @@
-"""Mutants for named consumers, one for each rule of tests/consumers/checker.py."""
+"""Mutants for named consumers, for each rule of tests/consumers/checker.py and each option of a worker."""
 
 from tests.verification.mutations.mutant import Mutant
 
 SHARING = "tests/consumers/test_sharing.py::"
+CONCURRENCY = "tests/consumers/test_concurrency.py::"
+RECOVERY = "tests/consumers/test_recovery.py::"
+OPTIONS = "tests/consumers/test_options.py::"
+COMBINED = OPTIONS + "test_failures_and_a_second_worker_lose_and_repeat_nothing"
 RETRY = "tests/consumers/test_parking.py::test_a_retried_stream_continues_in_order_and_no_other_repeats"
 
 MUTANTS = (
     Mutant(
         "a consumer commits what it has only fetched",
         "Membership._commit",
-        "self._feed.position",
-        "self._feed._fetched_end",
+        "feed.position",
+        "feed._fetched_end",
         "every entry is handled",
         SHARING + "test_a_stop_inside_a_page_loses_and_repeats_nothing",
         "violation of loss",
@@ -41,5 +45,104 @@ MUTANTS = (
         "a position never goes back",
         RETRY,
         "violation of position",
+    ),
+    Mutant(
+        "a consumer commits past the entries in its lanes",
+        "Membership._commit",
+        "feed.positions_ahead() | self._lanes.positions()",
+        "feed.positions_ahead()",
+        "every entry is handled",
+        CONCURRENCY + "test_healthy_streams_pass_failing_ones_and_the_next_worker_gets_the_rest",
+        "violation of loss",
+    ),
+    Mutant(
+        "a consumer releases a shard during a concurrent call",
+        "rebalance",
+        "number not in busy",
+        "True",
+        "calls for one stream do not overlap",
+        CONCURRENCY + "test_a_joining_worker_gets_streams_but_not_that_of_a_hung_call",
+        "violation of overlap",
+    ),
+    Mutant(
+        "a consumer does not count the entries that pass a lane",
+        "Lanes.finish",
+        "self.uncommitted.add(entry.revision)",
+        "pass",
+        "only a lost worker repeats entries, and only a bounded number",
+        CONCURRENCY + "test_a_lost_worker_repeats_little_although_many_entries_have_passed_a_call",
+        "violation of repeats",
+    ),
+    Mutant(
+        "a consumer drops a failed batch",
+        "redpaxos.consumers.scheduler:Scheduler._fail",
+        "self._lanes.split(entries)",
+        "self._lanes.finish(entries)",
+        "every entry is handled",
+        COMBINED + "[threads-batch]",
+        "violation of loss",
+    ),
+    Mutant(
+        "a consumer passes a batch in reverse order",
+        "to_batch",
+        "in entries",
+        "in entries[::-1]",
+        "a stream is handled in order",
+        COMBINED + "[tasks-concurrency-batch-time_limit-retry_parked]",
+        "violation of order",
+    ),
+    Mutant(
+        "a consumer takes a call that reached its time limit for a success",
+        "redpaxos.asyncio.consumer:_finish",
+        "if wait is not None:",
+        "if wait is None:\n    return\nelse:",
+        "every entry is handled",
+        RECOVERY + "test_a_coroutine_is_cancelled_at_its_time_limit_and_called_again[alone]",
+        "violation of loss",
+    ),
+    Mutant(
+        "a consumer retries an abandoned call by itself",
+        "is_safe_to_repeat",
+        "not error.startswith",
+        "bool(error) or error.startswith",
+        "calls for one stream do not overlap",
+        RECOVERY + "test_a_thread_is_abandoned_at_its_time_limit_and_not_called_again",
+        "violation of overlap",
+    ),
+    Mutant(
+        "a consumer takes a failed retry of a parked entry for a success",
+        "Probes.end",
+        "error is None",
+        "True",
+        "every entry is handled",
+        COMBINED + "[threads-retry_parked]",
+        "violation of loss",
+    ),
+    Mutant(
+        "a consumer resumes a stream while its parked entry is called",
+        "share_of",
+        "[*record.parked, *probed]",
+        "record.parked",
+        "calls for one stream do not overlap",
+        RECOVERY + "test_an_operator_may_resume_a_stream_while_its_parked_entry_is_called[retry]",
+        "violation of overlap",
+    ),
+    Mutant(
+        "a consumer with fail_fast commits the failed entry",
+        "redpaxos.consumers.scheduler:Scheduler._fail",
+        "self.needs_commit = True",
+        "self.needs_commit = True\nself._lanes.finish(entries)",
+        "every entry is handled",
+        OPTIONS + "test_fail_fast_raises_the_first_error_and_commits_the_finished_calls[threads]",
+        "violation of loss",
+    ),
+    Mutant(
+        "a consumer keeps its parked streams at a seek",
+        "redpaxos.consumers.consumer:Consumer.seek",
+        "* SHARD_COUNT",
+        "* SHARD_COUNT, before.record.stragglers",
+        "every entry is handled",
+        RECOVERY + "test_a_seek_replays_all_streams_including_parked_ones",
+        "violation of loss",
     ),
 )

@@ -1,0 +1,97 @@
+"""The checker judges every option, alone and in every combination, on threads and on tasks."""
+
+import asyncio
+from collections import Counter
+from datetime import timedelta
+from itertools import combinations
+
+import pytest
+
+from redpaxos import RejectedError
+from tests.consumers.checker import entries_of
+from tests.consumers.workers import failing
+
+OPTIONS = {"concurrency": 4, "batch": 7, "time_limit": timedelta(minutes=5), "retry_parked": timedelta(seconds=0.02)}
+every_combination = pytest.mark.parametrize(
+    "options",
+    [
+        pytest.param(
+            {name: OPTIONS[name] for name in names} | {"is_async": kind == "tasks"}, id="-".join([kind, *names])
+        )
+        for kind in ("threads", "tasks")
+        for count in range(len(OPTIONS) + 1)
+        for names in combinations(OPTIONS, count)
+        if kind == "tasks" or not {"batch", "time_limit"} <= {*names}
+    ],
+)
+
+
+@every_combination
+def test_failures_and_a_second_worker_lose_and_repeat_nothing(workers, options):
+    failures_left = Counter({5: 1, 20: 4, 21: 1, 70: 4})
+
+    def handle(work):
+        for entry in entries_of(work):
+            if failures_left[entry.revision]:
+                failures_left[entry.revision] -= 1
+                raise ConnectionError
+
+    def is_done(status):
+        if status.parked and "retry_parked" not in options:
+            workers.billing.retry()
+        return not status.lag and not status.parked
+
+    workers.append(20, 3)
+    first = workers.start(handle, attempts=2, **options)
+    workers.until(lambda _: workers.calls)
+    workers.start(handle, attempts=2, **options)
+    workers.append(20, 3)
+    workers.stop(first)
+    workers.until(is_done)
+    workers.check()
+    assert not failures_left.total()
+
+
+@every_combination
+def test_fail_fast_raises_the_first_error_and_commits_the_finished_calls(workers, options):
+    workers.append(10, 3)
+    with pytest.raises(ValueError, match="declined"):
+        workers.drain(failing(17), attempts=1, fail_fast=True, **options)
+    status = workers.status()
+    assert (status.parked, status.workers) == ([], [])
+    workers.drain()
+    workers.check()
+
+
+@pytest.mark.parametrize("options", [{}, {"batch": 4}, {"time_limit": 60}, {"retry_parked": 60}], ids=str)
+def test_without_concurrency_a_lone_worker_keeps_the_order_of_the_log(workers, client, options):
+    errors = [ConnectionError] * 3
+
+    def handle(work):
+        if errors and any(entry.revision == 6 for entry in entries_of(work)):
+            raise errors.pop()
+
+    for _ in range(3):
+        workers.append(3, 2)
+    workers.drain(handle, **options)
+    assert [call[3:] for call in workers.calls] == [(entry.stream, entry.version) for entry in client.log()]
+
+
+def test_bad_options_are_named_and_create_nothing(client):
+    wrong = [{name: value} for name in OPTIONS for value in (0, -1, True, "1", float("nan"))]
+    for options in (*wrong, {"concurrency": 11, "batch": 100}, {"batch": 2, "time_limit": 1}, {"fail_fast": "no"}):
+        with pytest.raises(RejectedError, match=next(iter(options))):
+            client.consumer("billing").run(print, follow=False, **options)
+    assert client.consumers() == []
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("concurrency", [None, 4])
+def test_a_cancellation_inside_the_handler_is_a_failure(workers, is_async, concurrency):
+    def handle(entry):
+        if entry.revision == 2:
+            raise asyncio.CancelledError
+
+    workers.append(3)
+    workers.drain(handle, attempts=1, is_async=is_async, concurrency=concurrency)
+    assert [(each.revision, each.error) for each in workers.status().parked] == [(2, "CancelledError")]

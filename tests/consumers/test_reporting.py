@@ -1,0 +1,81 @@
+"""No stop is silent: the log, the status and the alerts report each."""
+
+import json
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from redpaxos import TrimmedError
+from redpaxos.admin.overview import Observer
+from tests.consumers.workers import failing
+
+ALERTS = Path(__file__).parents[2] / "docs/deploy/alerts.yml"
+
+
+def test_a_parked_stream_is_logged_with_its_remedies_and_is_a_warning_until_resumed(workers, client, caplog):
+    def is_reported():
+        return any("parked streams: billing" in text for text in Observer("test").overview(client)["warnings"])
+
+    workers.append(3)
+    workers.drain(failing(2), attempts=1)
+    for remedy in ("consumer retry billing", "consumer skip billing 2", "retry_parked"):
+        assert remedy in caplog.text
+    workers.until(lambda _: is_reported())
+    workers.billing.skip(2)
+    workers.until(lambda _: not is_reported())
+
+
+@pytest.mark.parametrize("control", ["", "\x1b"])
+def test_the_first_failure_is_logged_with_its_traceback_and_whole_message(workers, caplog, control):
+    message = f"invalid:\n{'x' * 300}{control}\nlast field"
+
+    def parse_the_order(entry):
+        raise ValueError(message)
+
+    workers.append(1)
+    workers.drain(parse_the_order, attempts=2)
+    assert [caplog.text.count(text) for text in ("in parse_the_order", "last field", "\x1b")] == [1, 1, 0]
+    assert any(record.exc_info for record in caplog.records) == (not control)
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_the_error_that_ends_a_following_worker_is_logged(workers, client, caplog, is_async):
+    workers.drain()
+    workers.append(3)
+    assert not workers.status().trimmed
+    client.trim(2, force=True)
+    assert isinstance(workers.runs[workers.start(is_async=is_async)].exception(60), TrimmedError)
+    assert "consumer billing: a worker has ended with TrimmedError" in caplog.text
+    assert workers.status().trimmed
+
+
+@pytest.mark.needs("promtool")
+@pytest.mark.parametrize(
+    ("revisions", "lag", "is_late"),
+    [
+        pytest.param("50x15", "1x15", True, id="hung on a quiet log"),
+        pytest.param("50+9x15", "1+9x15", True, id="hung on a busy log"),
+        pytest.param("50x15", "0x15", False, id="idle"),
+        pytest.param("900+100x15", "300x15", False, id="three minutes behind"),
+        pytest.param("50x9 5050x5", "0x9 5000x5", False, id="a recent burst"),
+        pytest.param("50x9 20x5", "0x15", False, id="restored to a shorter log"),
+    ],
+)
+def test_an_alert_fires_when_an_entry_has_waited_for_ten_minutes(tmp_path, revisions, lag, is_late):
+    metrics = {
+        "log_last_revision{": revisions,
+        'consumer_lag{consumer="billing",': lag,
+        'consumer_workers{consumer="billing",': "1x15",
+    }
+    series = [
+        {"series": f'redpaxos_{start}job="redpaxos",instance="{node}"}}', "values": values}
+        for node in ("n1", "n2", "n3")
+        for start, values in metrics.items()
+    ]
+    query = 'count by (alertname) (ALERTS{alertstate="firing",consumer="billing"})'
+    firing = [{"labels": '{alertname="RedpaxosConsumerLate"}', "value": 1}] if is_late else []
+    check = {"expr": query, "eval_time": "15m", "exp_samples": firing}
+    tests = [{"interval": "1m", "input_series": series, "promql_expr_test": [check]}]
+    (tmp_path / "test.yml").write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": tests}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "test.yml"], check=True)
