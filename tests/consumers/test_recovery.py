@@ -101,9 +101,10 @@ def test_an_operator_may_resume_a_stream_while_its_parked_entry_is_called(worker
     )
     assert calling.wait(60)
     getattr(workers.billing, action)("order/0" if action == "retry" else 1)
-    client.stream("other").append(0)
     keys = ConsumerKeys(client.kv, "billing")
-    workers.until(lambda _: keys.read(60)[0].record.shards[0].position == 5)  # So the worker has seen the change.
+    for end in (5, 6):  # The worker has seen the change by its first commit, and has acted on it by the second.
+        client.stream("other").append(0)
+        workers.until(lambda _, end=end: keys.read(60)[0].record.shards[0].position == end)
     released.set()
     workers.until(lambda status: not status.lag)
     workers.stop(worker)
