@@ -5,7 +5,7 @@ positions are right even after Ctrl-C. Each lane is running, paused or due, and 
 """
 
 import math
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Collection
 from heapq import heappop, heappush
 from itertools import islice
@@ -30,14 +30,15 @@ class Lanes:
 
     def __init__(self, *, keeps_log_order: bool) -> None:
         self.fresh: deque[Entry] = deque()  # The feed's entries.
-        self.open: dict[str, deque[Entry]] = {}
+        self.open: dict[str, Entry] = {}  # The first entry of each lane.
         self.capacity = 1  # How many lanes fit into the record.
         self.uncommitted: set[int] = set()  # The revisions that count towards COMMIT_COUNT.
         self._keeps_log_order = keeps_log_order
         self._due: list[tuple[int, str]] = []  # A heap of first revisions, with their streams.
         self._paused: list[tuple[float, str]] = []  # A heap of the times at which pauses end, with their streams.
         self._failed: set[int] = set()  # The revisions of failed calls, which are not batched again.
-        self._waiting_bytes = 0  # The size of all entries but the first of each lane.
+        self._waiting: defaultdict[str, deque[Entry]] = defaultdict(deque)  # The later entries, if a lane has any.
+        self._waiting_bytes = 0
 
     @property
     def wake_time(self) -> float:
@@ -46,12 +47,12 @@ class Lanes:
 
     def positions(self) -> dict[str, int]:
         """Return the position of each stream that has a lane."""
-        return {stream: lane[0].revision for stream, lane in self.open.items() if lane}
+        return {stream: first.revision for stream, first in self.open.items()}
 
     def barrier(self) -> float:
         """Return the revision from which on all entries must wait, or infinity."""
         if self._keeps_log_order and self._paused:
-            return min(self.open[stream][0].revision for _, stream in self._paused)
+            return min(self.open[stream].revision for _, stream in self._paused)
         return math.inf
 
     def peek(self) -> Entry | None:
@@ -65,7 +66,7 @@ class Lanes:
             if fresh[0].stream not in self.open:
                 return fresh[0]
             self._defer()
-        return self.open[self._due[0][1]][0] if due < barrier else None
+        return self.open[self._due[0][1]] if due < barrier else None
 
     def start(self, first: Entry, size: int) -> list[Entry]:
         """Return up to `size` entries in log order, given the one that peek() has returned. Their lanes then run."""
@@ -74,25 +75,24 @@ class Lanes:
         if first.stream in self.open:
             heappop(self._due)
         else:
-            self.open[first.stream] = deque((first,))
+            self.open[first.stream] = first
             self.fresh.popleft()
         return [first]
 
     def finish(self, entries: list[Entry]) -> None:
         """Remove the entries of a successful call. An interrupted removal may be repeated."""
         lanes = self.open
-        unfinished = {}
+        unfinished = set()
         for entry in entries:
-            lane = lanes.get(entry.stream)
-            if not lane or lane[0] is not entry:
+            stream = entry.stream
+            if lanes.get(stream) is not entry:
                 continue
-            lane.popleft()
             self.uncommitted.add(entry.revision)
-            if lane:
-                self._waiting_bytes -= bytes_of(lane[0])
-                unfinished[entry.stream] = lane
+            if self._waiting.get(stream):
+                self._advance(stream)
+                unfinished.add(stream)
             else:
-                del lanes[entry.stream]
+                del lanes[stream]
         if self._failed:
             self._failed.discard(entries[0].revision)
         for stream in unfinished:
@@ -119,9 +119,10 @@ class Lanes:
         self._due = sorted(each for each in self._due if each[1] in streams)
         self._paused = sorted(each for each in self._paused if each[1] in streams)
         for stream in self.open.keys() - streams:
-            lane = self.open.pop(stream)
-            self._waiting_bytes -= sum(map(bytes_of, islice(lane, 1, None)))
-            self._failed.difference_update(entry.revision for entry in lane)
+            first = self.open.pop(stream)
+            waiting = self._waiting.pop(stream, ())
+            self._waiting_bytes -= sum(map(bytes_of, waiting))
+            self._failed.difference_update(entry.revision for entry in (first, *waiting))
 
     def _has_room(self) -> bool:
         """Return whether another entry may leave the feed. If not, the open lanes must drain first."""
@@ -135,14 +136,16 @@ class Lanes:
     def _start_batch(self, first: Entry, size: int) -> list[Entry]:
         entries = [] if first.stream in self.open else self.start(first, 1)
         while self._due and len(entries) < size and self._due[0][0] not in self._failed:
-            entries += islice(self.open[heappop(self._due)[1]], size - len(entries))
+            _, stream = heappop(self._due)
+            entries.append(self.open[stream])
+            entries += islice(self._waiting.get(stream, ()), size - len(entries))
         streams = {entry.stream for entry in entries}
         end = min(self.barrier(), self._due[0][0] if self._due else math.inf)
         fresh = self.fresh
         while fresh and len(entries) < size and fresh[0].revision < end and self._has_room():
             entry = fresh[0]
             if entry.stream not in self.open:
-                self.open[entry.stream] = deque((entry,))
+                self.open[entry.stream] = entry
                 fresh.popleft()
                 streams.add(entry.stream)
             elif entry.stream in streams:
@@ -153,6 +156,16 @@ class Lanes:
             entries.append(entry)
         return sorted(entries, key=attrgetter("revision"))
 
+    def _advance(self, stream: str) -> None:
+        """Replace the first entry of a lane with the next."""
+        waiting = self._waiting[stream]
+        self.open[stream] = waiting[0]
+        self._waiting_bytes -= bytes_of(waiting[0])
+        if len(waiting) > 1:
+            waiting.popleft()
+        else:
+            del self._waiting[stream]
+
     def _defer(self) -> None:
         """Pass the next fresh entry, whose stream is busy."""
         self.uncommitted.add(self.fresh[0].revision)
@@ -160,10 +173,10 @@ class Lanes:
 
     def _enqueue(self) -> None:
         entry = self.fresh[0]
-        self.open[entry.stream].append(entry)
+        self._waiting[entry.stream].append(entry)
         self.fresh.popleft()
         self._waiting_bytes += bytes_of(entry)
 
     def _schedule(self, stream: str) -> None:
-        if lane := self.open.get(stream):
-            heappush(self._due, (lane[0].revision, stream))
+        if (first := self.open.get(stream)) is not None:
+            heappush(self._due, (first.revision, stream))

@@ -66,7 +66,7 @@ class Membership:
             elif self._probes.is_due:
                 self._probes.begin_round(stored.record, self._feed.share)
                 self.scheduler.needs_commit = True  # A commit ends the round if it is empty.
-            elif entry is not None:
+            elif entry is not None and not self._can_fill_batch():
                 return True
             else:
                 self._fetch_or_wait()
@@ -79,13 +79,14 @@ class Membership:
         stopped = self._job.stopped.outcomes
         changed = self._commits.changed.outcomes
         due = self._commit_due.outcomes
-        is_recording = bool(self._losses.recorded_shards)
+        # A recorded call needs a commit first, and a batch may need a page.
+        prepares_each = bool(self._losses.recorded_shards or self._job.options.batch)
         sure_until = self._claim.sure_until()
         while not stopped and (entry := scheduler.peek()) is not None and (now := monotonic()) < sure_until:
             yield scheduler.start(entry, now)
             while ended:
                 scheduler.apply_outcome()
-            if scheduler.needs_commit or is_recording or changed or due or len(uncommitted) >= COMMIT_COUNT:
+            if scheduler.needs_commit or prepares_each or changed or due or len(uncommitted) >= COMMIT_COUNT:
                 return
 
     def leave(self) -> None:
@@ -122,19 +123,26 @@ class Membership:
         if not self._claim.holds(self._job.request_seconds):
             raise ClaimEndedError
 
+    def _has_unfinished(self) -> bool:
+        return bool(self._lanes.open or self.scheduler.running)
+
+    def _can_fill_batch(self) -> bool:
+        return not self._has_unfinished() and self._feed.can_fill(self._job.options.batch)
+
     def _fetch_or_wait(self) -> None:
         feed = self._feed
         events = [self._commits.changed, self._probes.alarm]
         if self._may_have_progress():
             events.append(self._commit_due)
-        needs_page = feed.share.shards and not feed.entries and feed.position < self._lanes.barrier()
+        is_empty = feed.share.shards and not feed.entries
+        needs_page = (is_empty and feed.position < self._lanes.barrier()) or self._can_fill_batch()
         try:
             if feed.arrival is not None and feed.arrival.done():
                 feed.take_arrival()
             elif not needs_page or feed.arrival is not None:
                 arrivals = [] if feed.arrival is None else [feed.arrival]
                 wait_for_any(*events, *arrivals, self.scheduler.ended.arrival, until=self.scheduler.wake_time)
-            elif self._lanes.open or self.scheduler.running:
+            elif self._has_unfinished():
                 feed.fetch_in_background()
             else:
                 feed.fetch(*events)
@@ -147,7 +155,7 @@ class Membership:
     # ---- committing --------------------------------------------------------------------------------------------------
 
     def _may_have_progress(self) -> bool:
-        return self._feed.position > self._committed_position or bool(self._lanes.open or self.scheduler.running)
+        return self._feed.position > self._committed_position or self._has_unfinished()
 
     def _needs_commit(self, entry: Entry | None) -> bool:
         has_surplus = len(self._feed.share.shards) > self._wanted_count

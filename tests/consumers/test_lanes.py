@@ -56,7 +56,7 @@ def test_a_stuck_stream_holds_the_same_memory_with_ten_times_the_backlog(count):
     lanes = lanes_for("a" * count, bytes(100_000))
     lanes.start(lanes.peek(), 1)
     assert lanes.peek() is None
-    assert len(lanes.open["a"]) == pytest.approx(WAITING_BYTES / 100_000, abs=2)
+    assert count - len(lanes.fresh) == pytest.approx(WAITING_BYTES / 100_000, abs=2)
 
 
 def test_no_new_stream_starts_while_100_are_paused():

@@ -77,6 +77,16 @@ def test_without_concurrency_a_lone_worker_keeps_the_order_of_the_log(workers, c
     assert [call[3:] for call in workers.calls] == [(entry.stream, entry.version) for entry in client.log()]
 
 
+@pytest.mark.parametrize("settings", [{"page_bytes": 20_000}])
+def test_a_batch_is_filled_from_several_pages_but_waits_for_no_new_entry(workers, client):
+    sizes = []
+    for _ in range(11):
+        client.stream("order/1").append(*["x" * 1000] * 10)
+    workers.start(lambda batch: sizes.append(len(batch)), batch=50)
+    workers.until(lambda status: not status.lag)
+    assert sizes == [50, 50, 10]
+
+
 def test_bad_options_are_named_and_create_nothing(client):
     wrong = [{name: value} for name in OPTIONS for value in (0, -1, True, "1", float("nan"))]
     for options in (*wrong, {"concurrency": 11, "batch": 100}, {"batch": 2, "time_limit": 1}, {"fail_fast": "no"}):
