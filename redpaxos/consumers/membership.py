@@ -82,7 +82,11 @@ class Membership:
         # A recorded call needs a commit first, and a batch may need a page.
         prepares_each = bool(self._losses.recorded_shards or self._job.options.batch)
         sure_until = self._claim.sure_until()
-        while not stopped and (entry := scheduler.peek()) is not None and (now := monotonic()) < sure_until:
+        while not stopped:
+            entry = scheduler.peek()
+            now = monotonic()
+            if entry is None or now >= sure_until:
+                return
             yield scheduler.start(entry, now)
             while ended:
                 scheduler.apply_outcome()
@@ -239,8 +243,8 @@ class Membership:
         """Park the streams whose entries have had all their attempts, and return those entries."""
         # The shutdown itself may have caused a last failure.
         errors = {each.entry: each.error for each in self.scheduler.exhausted() if each.is_abandoned or not is_leaving}
-        if entry is not None and (count := deaths_at(record, entry)) >= self._job.options.attempts:
-            errors[entry] = f"{DEATHS}: {count}"
+        if entry is not None and deaths_at(record, entry) >= self._job.options.attempts:
+            errors[entry] = f"{DEATHS}: {deaths_at(record, entry)}"
         return [each for each, error in errors.items() if park(record, self._claim.token, each, error)]
 
     def _clear_losses(self, record: Record) -> None:

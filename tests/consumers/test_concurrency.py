@@ -69,6 +69,24 @@ def test_a_lost_worker_repeats_little_although_many_entries_have_passed_a_call(w
     workers.check(loss_count=1, running_count=40)
 
 
+def test_a_worker_that_has_lost_its_claim_awaits_its_calls_before_it_joins_again(workers, client, caplog):
+    calling, overlapped = threading.Event(), threading.Event()
+
+    def handle(entry):
+        if calling.is_set():
+            overlapped.set()
+            return
+        calling.set()
+        end_claims(client)
+        workers.until(lambda _: "joins again" in caplog.text)
+        overlapped.wait(0.5)
+
+    workers.append(1)
+    workers.drain(handle, concurrency=2, fail_fast=True)
+    workers.check(loss_count=1)
+    assert len(workers.calls) == 2
+
+
 def test_a_call_that_ends_during_a_write_with_an_unknown_outcome_is_not_repeated(workers, released, monkeypatch):
     write = ConsumerKeys.write_record
 
