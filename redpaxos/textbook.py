@@ -275,7 +275,7 @@ class Recording:
     """The messages that the actors of a network have sent to decide their value. print() shows one line for each.
 
     `network.record()` creates one. Its events have the fields of `redpaxos trace -o json`, but "from" and "to" are
-    named `source` and `target`.
+    named `source` and `target`. It omits the log, whether its entries are appended or published.
 
     >>> network = memory_network()
     >>> recording = network.record()
@@ -294,6 +294,7 @@ class Recording:
         # added when it announces itself.
         nodes = network._nodes.copy()  # noqa: SLF001
         decoder.audiences[ACCEPTORS].update(name for name in nodes if Acceptor.role in nodes[name].config.roles)
+        self._uses_log = network._uses_log  # noqa: SLF001
         self._events: list[ProtocolEvent] = []
         self._is_stopped = False
 
@@ -330,7 +331,8 @@ class Recording:
                     return event
             left_seconds = deadline - time.monotonic()
             if left_seconds <= 0:
-                raise TimeoutError(f"no {kind!r} was recorded within {timeout:g} s")
+                hint = "; a recording covers propose(), and omits the log" if self._uses_log.is_set() else ""
+                raise TimeoutError(f"no {kind!r} was recorded within {timeout:g} s{hint}")
             self._read(left_seconds)
 
     def stop(self) -> None:
@@ -360,7 +362,7 @@ def memory_network(*, cluster: str | None = None) -> Network:
     """Return a network inside this process.
 
     A `data_dir` belongs to one cluster, so pass a `cluster` name if a later run is to open the same directories. The
-    actors then also receive the messages of the log in on_receive().
+    actors then receive the messages of the log in on_receive() from the start, and not only from its first entry.
     """
     connect = partial(MemoryTransport, MemoryHub())
     return Network(connect) if cluster is None else Network(connect, cluster)
@@ -390,7 +392,7 @@ def redis_network(
     """Return a network over the server of a URL, or of a `redis.Redis` or `fakeredis.FakeRedis` client.
 
     With a `cluster` name, it includes the actors and nodes of other processes that use this name and `secret`.
-    Its actors then also receive the messages of the log in on_receive().
+    Its actors then receive the messages of the log in on_receive() from the start, and not only from its first entry.
 
     The other options are those of redpaxos.serve() that describe the cluster: `config`, `redis`, `cluster_id`,
     `secret_file`, `second_secret`, `second_secret_file`, `credentials_file`, `credentials_command`, `machines` and

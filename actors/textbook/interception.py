@@ -32,7 +32,7 @@ class Interceptor:
     """Connects a member to its node, across restarts of that node. The node may start before the member exists."""
 
     def __init__(self, name: str, role: str, link: Link, diverts_log: threading.Event, *, may_rejoin: bool) -> None:
-        """The log's messages are diverted once `diverts_log` is set."""
+        """The log's messages are diverted once `diverts_log` is set. The first message with an entry sets it."""
         self.role = role
         self.link = link
         self.diverts_log = diverts_log
@@ -98,7 +98,10 @@ class _DivertingCycle(Cycle):
         """Put a new Paxos message into the member's inbox, and pass any other message to the roles."""
         if isinstance(message, Suspected):
             self._suspicions[message.member] += 1
-        is_diverted_group = self._interceptor.diverts_log.is_set() if group == LOG else bool(decree_name(group))
+        diverts_log = self._interceptor.diverts_log
+        if group == LOG and not diverts_log.is_set() and messages.has_entries(message):
+            diverts_log.set()  # A publisher or a client has appended.
+        is_diverted_group = diverts_log.is_set() if group == LOG else bool(decree_name(group))
         if not is_diverted_group or message is self._current or not isinstance(message, messages.WirePaxos):
             super()._dispatch(group, source, message)
             return

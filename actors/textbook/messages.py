@@ -170,6 +170,11 @@ def receipt_of(message: object) -> Receipt | None:
     return getattr(message, "_receipt", None) if isinstance(message, Message) else None
 
 
+def has_entries(original: object) -> bool:
+    """Return whether a message of the log carries an appended value. The nodes' own slots have none."""
+    return isinstance(original, wire.Accept | wire.Decided) and bool(_decoded(original.value, ""))
+
+
 def value_bytes(original: WirePaxos) -> int:
     """Return the size of the values in a message."""
     if isinstance(original, wire.Promise):
