@@ -106,7 +106,8 @@ def _settings_of(pool: Any) -> dict[str, Any]:
 
 def _for_threads(server: Any) -> Any:
     """Return a synchronous redis-py client with the same address and credentials as `server`."""
-    if not isinstance(server, redis.asyncio.Redis | redis.asyncio.RedisCluster):
+    # A test may have replaced the short names of these classes, such as `redis.Redis`.
+    if not isinstance(server, redis.asyncio.client.Redis | redis.asyncio.cluster.RedisCluster):
         return server
     pool: Any = getattr(server, "connection_pool", None)
     kind = _CONNECTIONS.get(getattr(pool, "connection_class", object))
@@ -114,4 +115,4 @@ def _for_threads(server: Any) -> Any:
         raise AddressError(
             "cannot copy the address of this redis.asyncio client: set REDPAXOS_REDIS, or pass cluster=CLIENT"
         )
-    return redis.Redis(connection_pool=redis.ConnectionPool(connection_class=kind, **_settings_of(pool)))
+    return redis.client.Redis(connection_pool=redis.ConnectionPool(connection_class=kind, **_settings_of(pool)))

@@ -3,6 +3,7 @@
 cluster        nodes in this process, which a test can stop, start and cut off
 network        a network for a test's textbook actors
 json_channels  publishes proposals for both, and keeps the answers
+fake_server    creates the fakeredis server of both
 contract       the tests that every transport has to pass
 inbox          keeps what a transport delivers, and waits for it
 """

@@ -20,6 +20,7 @@ from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.futures import TIMEOUT_SECONDS
 from redpaxos.support.durations import to_seconds
+from redpaxos.testing.fake_server import new_fakeredis
 from redpaxos.testing.json_channels import JsonChannels
 from redpaxos.transport.base import Deliver, ServerTransport, Transport, TransportDownError, TransportUrlError
 from redpaxos.transport.custom import open_own
@@ -274,18 +275,6 @@ class _Cuttable:
 
     def close(self) -> None:
         self._transport.close()
-
-
-def new_fakeredis() -> tuple[Any, Any]:
-    """Return a new FakeServer, and a client of it."""
-    try:
-        import fakeredis
-    except ImportError as error:
-        raise AddressError(
-            'fakeredis is missing: run `pip install fakeredis`, or choose the transport "memory"'
-        ) from error
-    server = fakeredis.FakeServer()
-    return server, fakeredis.FakeRedis(server=server)
 
 
 def _is_fake(client: object) -> bool:

@@ -9,7 +9,8 @@ from typing import Any
 from redpaxos.actors.textbook.cleanup import stopping_new_actors
 from redpaxos.actors.textbook.runtime import ChangedSettings
 from redpaxos.admin.health import Health
-from redpaxos.testing.cluster import new_fakeredis, opener_for
+from redpaxos.testing.cluster import opener_for
+from redpaxos.testing.fake_server import new_fakeredis
 from redpaxos.testing.json_channels import JsonChannels
 from redpaxos.textbook import Network, memory_network
 

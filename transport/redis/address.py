@@ -1,6 +1,5 @@
 """Hold the settings with which redis-py connects to a server, and copy them from a user's client."""
 
-import sys
 from dataclasses import dataclass, field, replace
 from inspect import signature
 from typing import Any
@@ -27,6 +26,8 @@ _POOL_SETTING_PREFIXES = (
     "client_cache",
     "parser_class",
 )
+# The settings with which fakeredis finds a server and authenticates.
+_FAKE_SETTINGS = frozenset(("server", "server_type", "version", "host", "port", "path", "username", "password"))
 # The maximum number of Redis Cluster nodes that a transport uses.
 _CLUSTER_NODE_COUNT = 3
 _LONGEST_SECONDS = 3600.0  # A socket does not accept an infinite timeout.
@@ -80,7 +81,7 @@ class Address:
     @property
     def is_fake(self) -> bool:
         """Whether the server is a fakeredis instance."""
-        return any(kind.__module__.startswith("fakeredis") for kind in self.connection_class.__mro__)
+        return _is_fake(self.connection_class)
 
     def at(self, host: str, port: int) -> "Address":
         """Return the address of another server with the same settings."""
@@ -131,21 +132,23 @@ def addresses_of_client(client: Any) -> list[Address]:
     Raises TransportUrlError for other objects.
     """
     kind = type(client)
+    names = _class_names(client)
     try:
-        if _is_a(client, "RedisCluster", "ValkeyCluster"):
+        if names & {"redis.cluster.RedisCluster", "valkey.cluster.ValkeyCluster"}:
             return _cluster_nodes(client)
-        if _is_a(client, "Redis", "Valkey"):
+        if names & {"redis.client.Redis", "valkey.client.Valkey"}:
             return [_address_of_pool(client.connection_pool)]
     except (ValueError, TypeError, redis.RedisError):
         # The error of redis-py is left out, because it may quote a password.
         raise TransportUrlError(
             f"cannot use this {kind.__name__}: redis-py cannot create a connection with its settings"
         ) from None
-    if kind.__module__.startswith(("redis.asyncio", "valkey.asyncio")):
-        library = kind.__module__.partition(".")[0]
-        advice = f"pass its URL or a {library}.{library.title()}, which does not block the event loop here"
-        raise TransportUrlError(f"cannot use a client of {library}.asyncio: {advice}")
-    if _is_a(client, "Sentinel", "Sentinel"):
+    for library in ("redis", "valkey"):
+        if any(name.startswith(f"{library}.asyncio.") for name in names):
+            wanted = "a FakeRedis with its server" if _is_fake(kind) else f"its URL or a {library}.{library.title()}"
+            advice = f"pass {wanted}, which does not block the event loop here"
+            raise TransportUrlError(f"cannot use a client of {library}.asyncio: {advice}")
+    if names & {"redis.sentinel.Sentinel", "valkey.sentinel.Sentinel"}:
         raise TransportUrlError("cannot use a Sentinel without a service: pass sentinel.master_for(SERVICE)")
     raise TransportUrlError(
         f"expected a URL such as redis://localhost:6379 or a redis.Redis, found an object of type {kind.__name__}"
@@ -158,13 +161,16 @@ def nodes_of(client: Any) -> list[Node]:
     return [node for _, node in ranked]
 
 
-def _is_a(client: object, in_redis: str, in_valkey: str) -> bool:
-    """Return whether the client is an instance of the named class of either library.
+def _class_names(client: object) -> set[str]:
+    """Return the full names of the classes of which the client is an instance, also through a proxy.
 
-    valkey-py is optional and is not imported here: a program with such a client has already imported it. If valkey-py
-    is not loaded, an empty tuple takes the place of its class, and matches nothing.
+    isinstance() would need the classes, but a test may have replaced `redis.Redis`, and valkey-py is optional.
     """
-    return isinstance(client, (getattr(redis, in_redis), getattr(sys.modules.get("valkey"), in_valkey, ())))
+    return {f"{base.__module__}.{base.__name__}" for kind in (type(client), client.__class__) for base in kind.__mro__}
+
+
+def _is_fake(kind: type) -> bool:
+    return any(base.__module__.startswith("fakeredis") for base in kind.__mro__)
 
 
 def _address_of_pool(pool: Any, **changes: Any) -> Address:
@@ -174,6 +180,10 @@ def _address_of_pool(pool: Any, **changes: Any) -> Address:
     # Only a pool whose server is found through Sentinels has a manager.
     manager = getattr(pool, "sentinel_manager", None)
     is_valkey = any(base.__module__.startswith("valkey.") for base in kind.__mro__)
+    if is_valkey and _is_fake(kind):
+        from fakeredis import FakeRedisConnection  # The transport handles only the errors of redis-py.
+
+        return make_address(FakeRedisConnection, {name: settings[name] for name in _FAKE_SETTINGS & settings.keys()})
     if is_valkey:
         # valkey-py is a fork of redis-py, so redis-py can connect with its settings.
         if manager is None and not kind.__module__.startswith("valkey."):
