@@ -59,7 +59,7 @@ API_PAGES = (
         "redpaxos_cluster redpaxos_nodes redpaxos_network "
         "redpaxos_transport redpaxos_machines redpaxos_settings simulate",
     ),
-    Page("redpaxos.testing", "Test clusters", "LocalCluster", shows_docstring=False),
+    Page("redpaxos.testing", "Test clusters", "LocalCluster LocalNetwork", shows_docstring=False),
     Page("redpaxos.simulation", "Simulation", "Simulate TrialError", shows_docstring=False),
     Page(
         "redpaxos.textbook",

@@ -1,10 +1,11 @@
 """Find the cluster that a client connects to.
 
-Arguments come first, then the environment, then the configuration file, and last the defaults.
+Arguments come first, then the environment, then the configuration file, and last the defaults. A test cluster that was
+made the default takes the place of the last three.
 """
 
-from collections.abc import Callable
-from contextlib import ExitStack, closing
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
 from datetime import timedelta
 from functools import partial
 from typing import Any, NamedTuple, Self
@@ -22,6 +23,27 @@ from redpaxos.transport.custom import OwnTransport, open_own
 from redpaxos.transport.open import Servers, open_transport
 
 DEFAULT_REDIS = "redis://localhost:6379"
+
+Connector = Callable[[float | timedelta, str], Client]
+"""Returns a new client of a test cluster, given its timeout and the cluster id that it requires."""
+
+# Not a context variable, because an application connects on threads that its test has not started.
+_default_connectors: list[Connector] = []
+
+
+@contextmanager
+def as_default(connector: Connector) -> Iterator[None]:
+    """Send every client of this process that names no server to a test cluster. The latest call takes precedence."""
+    _default_connectors.append(connector)
+    try:
+        yield
+    finally:
+        _default_connectors.remove(connector)
+
+
+def default_connector() -> Connector | None:
+    """Return the connector of the test cluster that is the default, if any."""
+    return next(reversed(_default_connectors), None)
 
 
 class Target(NamedTuple):

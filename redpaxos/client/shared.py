@@ -21,12 +21,12 @@ from typing import Any, Protocol, TypeAlias, cast
 from weakref import finalize, ref
 
 from redpaxos.client import Client
-from redpaxos.client.environment import Target
+from redpaxos.client.environment import Target, default_connector
 from redpaxos.config.options import CREDENTIALS_OPTIONS, expand_home, read_options, variable_of
 from redpaxos.errors import RejectedError
 from redpaxos.kv import KeyValueStore
 from redpaxos.paxos.aliases import with_aliases
-from redpaxos.rpc.futures import YIELD_TO_LOOP, Reply, wait_for
+from redpaxos.rpc.futures import TIMEOUT_SECONDS, YIELD_TO_LOOP, Reply, wait_for
 from redpaxos.support.threads import start_thread
 
 
@@ -45,6 +45,8 @@ _KEPT_COUNT = 4
 """The number of clients cached per cluster, because a program may use several credentials at the same time."""
 _UNWATCHED = object()
 """The `cluster` of all functions that cannot be weakly referenced, so that only their latest clients are kept."""
+_TEST_CLUSTERS = object()
+"""The `cluster` of all test clusters, which close their own clients."""
 _IDLE_CHECK_SECONDS = 1.0
 
 
@@ -80,7 +82,8 @@ def client_of(cluster: Cluster) -> Client:
         return shared_client()
     if not callable(cluster):
         return cast(Client, getattr(cluster, "_wrapped", cluster))
-    source, owner = _identity_of(cluster)
+    identity, owner = _identity_of(cluster)
+    source = identity, default_connector()  # The function may reach another cluster in each test.
 
     def connect() -> _Entry:
         client: object = cluster()
@@ -91,7 +94,7 @@ def client_of(cluster: Cluster) -> Client:
         if owner is None:
             return _Entry(client, _UNWATCHED)
         # The callback gets the reference as an argument, which pop() takes as its default.
-        return _Entry(client, source, watch=ref(owner, partial(_table.pop, (os.getpid(), source))))
+        return _Entry(client, identity, watch=ref(owner, partial(_table.pop, (os.getpid(), source))))
 
     return _find(source, connect)
 
@@ -120,8 +123,10 @@ def shared_client(
 
     The client uses the Redis server configured in the environment, or else the one that `server()` returns. By default
     `server` returns None, which means the Redis on localhost. `login` identifies the address and credentials of
-    `server()`, and is part of the cache key.
+    `server()`, and is part of the cache key. A test cluster that is the default overrides all of these.
     """
+    if connector := default_connector():
+        return _find(connector, lambda: _Entry(connector(TIMEOUT_SECONDS, ""), _TEST_CLUSTERS))
 
     def connect() -> _Entry:
         """Create the client, and record the versions of its files, so that a changed file leads to a new client."""

@@ -21,8 +21,7 @@ import pytest
 if TYPE_CHECKING:
     from redpaxos.client import Client
     from redpaxos.simulation.runs.trials import Simulate
-    from redpaxos.testing import LocalCluster
-    from redpaxos.testing.network import LocalNetwork
+    from redpaxos.testing import LocalCluster, LocalNetwork
 
 
 @pytest.fixture
@@ -67,7 +66,7 @@ def redpaxos_network(redpaxos_transport: Any, redpaxos_settings: Any) -> Iterato
             proposer = Proposer.start(redpaxos_network, 1, [1])
             assert proposer.propose("blue").mine
 
-    The network also has the `server`, publish(), chosen() and rejected() of a `LocalCluster`.
+    The fixture is a `LocalNetwork` of redpaxos.testing.
     """
     from redpaxos.testing.network import local_network
 

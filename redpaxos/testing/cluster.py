@@ -11,7 +11,7 @@ from typing import Any, Self, TypeVar
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.admin.health import Health
 from redpaxos.client import Client, thread_of
-from redpaxos.client.environment import connect_over
+from redpaxos.client.environment import as_default, connect_over
 from redpaxos.errors import AddressError
 from redpaxos.node import Node, NodeConfig
 from redpaxos.node.config import changed_settings
@@ -112,15 +112,21 @@ class LocalCluster:
 
     def connect(self, *, timeout: float | timedelta = TIMEOUT_SECONDS) -> Client:
         """Return a new client, as redpaxos.connect() does. It is closed with the cluster."""
-        link = _Link(self._open)
-        client = self._held.enter_context(
-            connect_over(link.open, self.name, secret=b"", timeout=timeout, cluster_id="")
-        )
-        # The nodes stop right after, so close() need not wait until they confirm the release of the client's locks.
-        self._held.callback(thread_of(client).close_soon)
-        # cut_off() finds the client's link here.
-        self._links[client] = link
-        return client
+        return self._connect(timeout, cluster_id="")
+
+    def make_default(self) -> None:
+        """Point this process's redpaxos.connect() and redpaxos.asyncio.connect() at this cluster, until it is closed.
+
+        >>> with LocalCluster("memory", members=["n1"]) as nodes:
+        ...     nodes.make_default()
+        ...     redpaxos.connect().propose("blue").revision
+        1
+
+        This applies to each call without `url`, `transport` or `env`. Such a call ignores the environment, the
+        configuration file, and all its arguments but `timeout` and `cluster_id`. Its client is like one from connect().
+        Run-once jobs, schedulers and drop-in locks use this cluster too, unless they are given a client.
+        """
+        self._held.enter_context(as_default(self._connect))
 
     def open_transport(self) -> Transport:
         """Return a new transport to the nodes.
@@ -136,7 +142,7 @@ class LocalCluster:
     def chosen(self, *, timeout: float | timedelta = _DEADLINE_SECONDS) -> Any:
         """Return the next unread message on the JSON channel `chosen`. Messages are kept from the cluster's start.
 
-        Raises TimeoutError if none arrives.
+        Raises TimeoutError if none arrives, and shows the latest rejections in it.
         """
         return self._json_channels.take("chosen", timeout, self._health)
 
@@ -175,6 +181,17 @@ class LocalCluster:
     def reconnect(self, who: str | Client) -> None:
         """Undo cut_off()."""
         self._link_of(who).is_cut = False
+
+    def _connect(self, timeout: float | timedelta, cluster_id: str) -> Client:
+        link = _Link(self._open)
+        client = self._held.enter_context(
+            connect_over(link.open, self.name, secret=b"", timeout=timeout, cluster_id=cluster_id)
+        )
+        # The nodes stop right after, so close() need not wait until they confirm the release of the client's locks.
+        self._held.callback(thread_of(client).close_soon)
+        # cut_off() finds the client's link here.
+        self._links[client] = link
+        return client
 
     def _start_cluster(self) -> None:
         """Listen to the JSON channels, start all nodes, and wait until they have a leader."""

@@ -11,6 +11,10 @@ from redpaxos.channels.names import Channels
 from redpaxos.support.durations import to_seconds
 from redpaxos.transport.base import Transport
 
+# A timeout shows this many rejections, and this many characters of each.
+_SHOWN_COUNT = 5
+_SHOWN_LENGTH = 1000
+
 
 class JsonChannels:
     """The channels `propose`, `chosen` and `rejected` of one cluster. The caller closes the transport."""
@@ -19,6 +23,7 @@ class JsonChannels:
         self._transport = transport
         self._channels = Channels(cluster)
         self._unread: dict[str, SimpleQueue[bytes]] = {"chosen": SimpleQueue(), "rejected": SimpleQueue()}
+        self._rejections: list[bytes] = []  # Including those that the test has read.
         for kind in self._unread:
             transport.subscribe(self._channels.json_channel(kind), self._keep)
 
@@ -32,8 +37,19 @@ class JsonChannels:
         try:
             return json.loads(self._unread[kind].get(timeout=seconds))
         except Empty:
-            raise TimeoutError(f"no message arrived on `{kind}` within {seconds:g} s; {health().line}") from None
+            problem = f"no message arrived on `{kind}` within {seconds:g} s; {health().line}"
+            rejections = self._rejection_lines() if kind == "chosen" else []
+            raise TimeoutError("\n".join([problem, *rejections])) from None
+
+    def _rejection_lines(self) -> list[str]:
+        """Describe the latest rejections, which often explain why nothing was chosen."""
+        texts = [payload.decode(errors="replace")[:_SHOWN_LENGTH] for payload in self._rejections[-_SHOWN_COUNT:]]
+        lines = [f"rejected: {text if text.isprintable() else ascii(text)}" for text in texts]
+        omitted_count = len(self._rejections) - len(lines)
+        return [f"earlier rejections: {omitted_count}", *lines] if omitted_count else lines
 
     def _keep(self, channel: str, payload: bytes) -> None:
         _, _, kind = channel.rpartition(":")
+        if kind == "rejected":
+            self._rejections.append(payload)
         self._unread[kind].put(payload)

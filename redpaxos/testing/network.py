@@ -1,7 +1,7 @@
 """Provide the network of the fixture `redpaxos_network`."""
 
 from collections.abc import Iterator
-from contextlib import closing, contextmanager
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import dataclass, field
 from datetime import timedelta
 from typing import Any
@@ -9,6 +9,8 @@ from typing import Any
 from redpaxos.actors.textbook.cleanup import stopping_new_actors
 from redpaxos.actors.textbook.runtime import ChangedSettings
 from redpaxos.admin.health import Health
+from redpaxos.client import Client, thread_of
+from redpaxos.client.environment import as_default, connect_over
 from redpaxos.testing.cluster import opener_for
 from redpaxos.testing.fake_server import new_fakeredis
 from redpaxos.testing.json_channels import JsonChannels
@@ -17,11 +19,25 @@ from redpaxos.textbook import Network, memory_network
 
 @dataclass(frozen=True, kw_only=True, eq=False)
 class LocalNetwork(Network):
-    """A network with the `server`, publish(), chosen() and rejected() of a LocalCluster."""
+    """The type of the fixture `redpaxos_network`: a network with the `server` and some methods of a LocalCluster.
+
+    Use it to annotate a test::
+
+        def test_a_proposal_needs_a_value(redpaxos_network: LocalNetwork) -> None:
+            Acceptor.start(redpaxos_network, 1, [1])
+            Proposer.start(redpaxos_network, 1, [1])
+            redpaxos_network.publish({"id": "empty"})
+            assert redpaxos_network.rejected()["id"] == "empty"
+    """
 
     server: Any = field(repr=False)
     """With the transport "fakeredis", its `FakeServer`, for `FakeRedis(server=…)`; otherwise None."""
     _json_channels: JsonChannels = field(repr=False)
+    _held: ExitStack = field(repr=False)  # Is closed when the test ends.
+
+    def make_default(self) -> None:
+        """Point this process's connect() at these actors until the test ends; see LocalCluster.make_default()."""
+        self._held.enter_context(as_default(self._new_client))
 
     def publish(self, proposal: Any) -> None:
         """Publish a proposal such as `{"value": 1}` on the JSON channel `propose`, over any transport."""
@@ -30,13 +46,18 @@ class LocalNetwork(Network):
     def chosen(self, *, timeout: float | timedelta = 30.0) -> Any:
         """Return the next unread message on the JSON channel `chosen`. Messages are kept from the network's start.
 
-        Raises TimeoutError if none arrives.
+        Raises TimeoutError if none arrives, and shows the latest rejections in it.
         """
         return self._json_channels.take("chosen", timeout, self._health)
 
     def rejected(self, *, timeout: float | timedelta = 30.0) -> Any:
         """Return the next message of the JSON channel `rejected`, as chosen() does."""
         return self._json_channels.take("rejected", timeout, self._health)
+
+    def _new_client(self, timeout: float | timedelta, cluster_id: str) -> Client:
+        client = self._held.enter_context(connect_over(self, self.cluster, self.secret, timeout, cluster_id))
+        self._held.callback(thread_of(client).close_soon)  # No actor is left to confirm the release of its locks.
+        return client
 
     def _health(self) -> Health:
         return Health(self._connected_reports())
@@ -47,6 +68,8 @@ def local_network(transport: Any, settings: ChangedSettings) -> Iterator[LocalNe
     """Yield a new network, and then stop the actors that have started meanwhile. The arguments are LocalCluster's."""
     server, client = new_fakeredis() if transport == "fakeredis" else (None, transport)
     plain = memory_network() if transport == "memory" else Network(opener_for(client))
-    with closing(plain()) as listening, stopping_new_actors():
+    with closing(plain()) as listening, ExitStack() as held, stopping_new_actors():
         channels = JsonChannels(listening, plain.cluster)
-        yield LocalNetwork(plain.connect, plain.cluster, node_settings=settings, server=server, _json_channels=channels)
+        yield LocalNetwork(
+            plain.connect, plain.cluster, node_settings=settings, server=server, _json_channels=channels, _held=held
+        )

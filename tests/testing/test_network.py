@@ -1,5 +1,6 @@
 """The network of `redpaxos_network` publishes proposals and keeps their answers, as a LocalCluster does."""
 
+import json
 import threading
 
 import pytest
@@ -34,3 +35,20 @@ def test_two_networks_on_one_server_stay_apart_and_leave_no_thread(redis_server)
         choose_and_reject(first, "blue")
         choose_and_reject(second, "red")
     wait_until(lambda: set(threading.enumerate()) <= before, "all threads have ended")
+
+
+def test_a_timeout_of_chosen_shows_the_latest_rejections_and_leaves_them_unread(redpaxos_network):
+    network = redpaxos_network
+    choose_and_reject(network, "blue")
+    for number in range(5):
+        network.publish({"id": f"typo-{number}", "vaule": "red"})
+
+    def timeout_text():
+        with pytest.raises(TimeoutError) as raised:
+            network.chosen(timeout=0.05)
+        return str(raised.value)
+
+    wait_until(lambda: "typo-4" in timeout_text(), "the last rejection is shown")
+    _, earlier, *shown = timeout_text().splitlines()
+    assert earlier == "earlier rejections: 1"
+    assert [json.loads(line.removeprefix("rejected: ")) for line in shown] == [network.rejected() for _ in range(5)]

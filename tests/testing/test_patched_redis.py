@@ -1,4 +1,4 @@
-"""Test clusters, actors and clients work while a test has replaced `redis.Redis`, and with fakeredis's other clients."""
+"""Test clusters, actors and clients work while a test has replaced `redis.Redis`, and with other fake clients."""
 
 import subprocess
 import sys
