@@ -14,7 +14,7 @@ _CONVERSIONS = {
     "Enum": "its value",
     "set": "sorted()",
     "frozenset": "sorted()",
-    "bytes": "its decode(), or with Base64",
+    "bytes": "its decode(), or with Base64; if it is JSON already, use json.loads(), or you store a string",
 }
 
 
@@ -28,11 +28,25 @@ class AdvisingEncoder(json.JSONEncoder):
             raise TypeError(_with_advice(str(error), o)) from None
 
 
+def iterates_over_fields(values: object) -> bool:
+    """Return whether this is a pydantic model that yields its fields. As a batch, each would become an entry."""
+    iterate = getattr(type(values), "__iter__", None)
+    return getattr(iterate, "__module__", None) in ("pydantic.main", "pydantic.v1.main")
+
+
 def _with_advice(problem: str, value: object) -> str:
     """Return the encoder's message for an object that is not JSON, with advice if its type is a common one."""
-    if is_dataclass(value):
-        return f"{problem}: convert it with dataclasses.asdict()"
-    for kind in type(value).__mro__:
-        if conversion := _CONVERSIONS.get(kind.__name__):
+    kind = type(value)
+    if hasattr(kind, "model_dump"):
+        return f'{problem}: convert it with its model_dump(mode="json"); model_dump_json() would store a string'
+    if is_dataclass(kind):
+        return (
+            f"{problem}: convert it with dataclasses.asdict(), "
+            "or with msgspec.to_builtins() if it has fields such as a datetime, UUID or Decimal"
+        )
+    if hasattr(kind, "__struct_fields__") or hasattr(kind, "__attrs_attrs__"):
+        return f"{problem}: convert it with msgspec.to_builtins()"
+    for base in kind.__mro__:
+        if conversion := _CONVERSIONS.get(base.__name__):
             return f"{problem}: convert it with {conversion}"
     return problem
