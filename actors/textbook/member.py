@@ -11,8 +11,9 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from contextlib import ExitStack, suppress
 from contextvars import ContextVar
+from datetime import timedelta
 from functools import partial, wraps
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Literal, Self, TypeVar, cast, overload
 
 import pykka
 from pykka.messages import ProxyCall
@@ -22,7 +23,7 @@ from redpaxos.actors.textbook.arguments import make_node
 from redpaxos.actors.textbook.compatibility import OMITTED
 from redpaxos.actors.textbook.feed import Feeds
 from redpaxos.actors.textbook.messages import receipt_of
-from redpaxos.actors.textbook.reference import MemberRef
+from redpaxos.actors.textbook.reference import TypedAsReference
 from redpaxos.actors.textbook.runtime import Runtime
 from redpaxos.support.threads import OWN_FLAG, start_thread
 
@@ -41,7 +42,7 @@ def _shows_arguments_of(function: Any) -> Callable[[T], T]:
     return cast("Callable[[T], T]", wraps(function, assigned=()))
 
 
-class Member(compatibility.CompatibleActor):
+class Member(compatibility.CompatibleActor, TypedAsReference):
     """A `pykka.ThreadingActor` with one role. Private names are mangled or long, to leave the others to subclasses."""
 
     role = ""
@@ -81,8 +82,10 @@ class Member(compatibility.CompatibleActor):
 
     @classmethod
     @_shows_arguments_of(make_node)
-    def start(cls, *args: Any, **kwargs: Any) -> MemberRef[Any]:
+    def start(cls, *args: Any, **kwargs: Any) -> Self:
         """Start the actor `name`, and return its ActorRef. As in Pykka, the arguments go to the constructor.
+
+        The reference also has the actor's attributes, so annotate it with the actor's class or with ActorRef.
 
         - `acceptors` lists all acceptors or their names.
         - With `data_dir` the actor keeps its state on disk, and can be started again. If the directory belongs to an
@@ -104,7 +107,7 @@ class Member(compatibility.CompatibleActor):
             undo.pop_all()
         # Until then, the caller's thread would count as the actor's own.
         reference.__has_thread.wait()  # noqa: SLF001
-        return compatibility.reference_for_caller(reference, Member)
+        return cast(Self, compatibility.reference_for_caller(reference, Member))
 
     def _actor_loop(self) -> None:
         """Run Pykka's loop, and close the node however the loop ends."""
@@ -170,7 +173,14 @@ class Member(compatibility.CompatibleActor):
     def __exit__(self, *error: object) -> None:
         self.stop()
 
-    def stop(self) -> None:
+    # The overloads are those of the reference that start() returns.
+    @overload  # type: ignore[override]
+    def stop(self, *, block: Literal[True] = True, timeout: float | timedelta | None = None) -> bool: ...
+    @overload
+    def stop(self, *, block: Literal[False], timeout: float | timedelta | None = None) -> pykka.Future[bool]: ...
+    @overload
+    def stop(self, *, block: bool, timeout: float | timedelta | None = None) -> bool | pykka.Future[bool]: ...
+    def stop(self) -> None:  # type: ignore[misc]
         """Stop the actor after the messages in its inbox; idempotent.
 
         Blocks unless called on the actor's thread or on a redpaxos thread, which the actor may need in order to stop.

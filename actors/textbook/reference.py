@@ -9,6 +9,19 @@ from redpaxos.support.durations import to_seconds
 
 A = TypeVar("A", bound=pykka.Actor)
 
+if TYPE_CHECKING:
+
+    class TypedAsReference(pykka.ActorRef[Any]):
+        """Makes a member an ActorRef for type checkers only.
+
+        The result of start() is an instance of both ActorRef and the member's class. Python has no intersection types,
+        so start() is annotated with the member's class, and this base class adds the other half. The cost is that an
+        annotated override of stop() is compared with ActorRef.stop() too.
+        """
+
+else:
+    TypedAsReference = object
+
 
 class MemberRef(pykka.ActorRef[A]):
     """An ActorRef that forwards `with` and all attributes that Pykka does not define to its actor.

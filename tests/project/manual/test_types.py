@@ -1,7 +1,8 @@
-"""A reader who copies a program from the manual gets no complaint from mypy."""
+"""A reader who copies a program from the manual gets no complaint from mypy, which still finds real mistakes."""
 
 import os
 import re
+import shutil
 import subprocess
 import sys
 
@@ -35,6 +36,7 @@ def test_the_python_of_every_page_passes_mypy(tmp_path):
         head = OPTIONS + (f"from {module_of(votes)} import Votes\n" if "(Votes):" in block.text else "")
         padding = "\n" * (block.line - head.count("\n"))
         (tmp_path / f"{module_of(block)}.py").write_text(head + padding + block.text, encoding="utf-8")
+    shutil.copy(ROOT / "tests/project/manual/typed_actors.py", tmp_path)
     command = [sys.executable, "-m", "mypy", *map(str, sorted(tmp_path.glob("*.py")))]
     environment = os.environ | {"MYPYPATH": str(tmp_path)}
     run = subprocess.run(command, cwd=ROOT, env=environment, capture_output=True, text=True, check=False)

@@ -1,0 +1,59 @@
+"""What mypy must know about the actors. Each `type: ignore` marks a mistake, and is an error unless mypy finds it."""
+
+from datetime import timedelta
+from typing import Any, assert_type
+
+import pykka
+
+from redpaxos import Decision
+from redpaxos.testing import LocalNetwork
+from redpaxos.textbook import Acceptor, Learner, Message, Proposer
+
+
+class Counting(Proposer):
+    count = 0
+
+    def on_receive(self, message: Message) -> None:
+        self.count += 1
+        super().on_receive(message)
+
+    def append_count(self) -> int:
+        return self.append(self.count).revision
+
+    def on_stop(self) -> None:
+        self.count = 0
+
+
+def results(network: LocalNetwork) -> None:
+    proposer, learner = Proposer.start(network, 1, [1]), Learner.start(network, 1, [1])
+    assert_type(proposer.propose("blue"), Decision)
+    assert_type(proposer.append("tea", stream="orders"), Decision)
+    assert_type(proposer.name, str)
+    assert_type(learner.decision(), Decision)
+    assert_type(learner.report(), dict[str, Any])
+    assert_type(learner.stop(timeout=timedelta(seconds=1)), bool)
+    assert_type(learner.stop(block=False), pykka.Future[bool])
+    with Counting.start(network, 2, [1]) as counting:
+        assert_type(counting.append_count(), int)
+        assert_type(counting.propose("red"), Decision)
+    for actor in [proposer, learner, counting, Acceptor.start(network, 1, [1])]:
+        actor.stop()
+
+
+def references(network: LocalNetwork, learner: Learner) -> pykka.ActorRef[Counting]:
+    counting = Counting.start(network, 1, [1])
+    counting.proxy().append_count().get()
+    counting.tell(network.chosen())
+    counting.actor_ref.ask("count")
+    counting.actor_stopped.wait()
+    assert_type(counting.is_alive(), bool)
+    learner.subscribe(counting)
+    return counting
+
+
+def mistakes(network: LocalNetwork) -> None:
+    Proposer.start(network, 1, [1]).propse("blue")  # type: ignore[attr-defined]
+    Counting.start(network, 1, [1]).append_cuont()  # type: ignore[attr-defined]
+    Acceptor.start(network, 1, [1]).propose("blue")  # type: ignore[attr-defined]
+    Learner.start(network, 1, [1]).value(timeout="1")  # type: ignore[arg-type]
+    network.chosne()  # type: ignore[attr-defined]
