@@ -51,7 +51,7 @@ _LOG_NOTE = (
     "Damaged rows are repaired from other nodes; repairs are counted since the node started."
 )
 _NODE_NOTE = (
-    "By default, each node is a proposer, an acceptor and a learner. "
+    "By default, each node is a proposer, an acceptor and a learner. Every proposer is also a learner. "
     "Slots: positions in the log. Waiting: requests in flight. "
     "Sync: median and maximum disk sync time in the last minute."
 )
@@ -116,6 +116,7 @@ class Observer:
             "nodes": [
                 {
                     "node": name,
+                    "roles": _roles(health.nodes.get(name, Report(name))),
                     "servers": to_builtins(list(health.nodes.get(name, Report(name)).servers)),
                     "warnings": [warning.kind for warning in warnings if warning.node == name],
                 }
@@ -194,6 +195,12 @@ def node_row(health: Health, name: str, columns: tuple[str, ...], *, blank: str 
     values = [cells[column] for column in columns]
     # Numbers are formatted, including 0. A cell that is None or empty becomes `blank`.
     return [format(value, grouping) if isinstance(value, int) else value or blank for value in values]
+
+
+def _roles(report: Report) -> list[str]:
+    """Return a node's roles. A proposer's actor includes a learner."""
+    played = {*report.actors, "learner"} if "proposer" in report.actors else set(report.actors)
+    return [role for role in ("proposer", "acceptor", "learner") if role in played]
 
 
 def _phase(report: Report) -> str | None:

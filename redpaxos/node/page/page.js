@@ -60,14 +60,21 @@ function showFigures({ figures, leader, facts }) {
   former = figures;
 }
 
+// Only a proposer can lead, so only a proposer is called a follower.
+function stateLabel(state, roles) {
+  if (state === "follows" && !roles.includes("proposer")) return "ready";
+  return LABELS[state] ?? state;
+}
+
 function showNodes(table, nodes) {
   setText(find("#nodes > p"), table.note);
   fill(find("#nodes > div"), "#node", table.rows, (card, row, place) => {
     const cell = (column) => row[table.columns.indexOf(column)];
-    const [title, figures, servers] = card.children;
+    const [title, roles, figures, servers] = card.children;
     card.className = STATE_TONES[cell("state")] ?? "warn";
     setText(title.firstChild, cell("node"));
-    setText(title.lastChild, LABELS[cell("state")] ?? cell("state"));
+    setText(title.lastChild, stateLabel(cell("state"), nodes[place].roles));
+    setText(roles, nodes[place].roles.join(", ") || "roles unknown");
     fill(figures, "#figure", FIGURES, (figure, column) => {
       setText(figure.firstChild, column);
       setText(figure.lastChild, cell(column) || "–");
