@@ -9,11 +9,12 @@ FROM python:3.11-slim-bookworm AS builder
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_CACHE_DIR=/var/cache/pip
 RUN python -m venv /opt/redpaxos
 WORKDIR /source
-COPY DESCRIPTION.md LICENSE pyproject.toml ./
+COPY DESCRIPTION.md LICENSE constraints.txt pyproject.toml ./
 COPY paxos paxos
 COPY transport transport
 COPY actors actors
 COPY redpaxos redpaxos
+# An isolated build would ignore the constraints, so the build backend goes into this stage's own Python.
 RUN --mount=type=secret,id=pip.conf \
     --mount=type=tmpfs,target=/mirror \
     --mount=type=cache,target=/var/cache/pip \
@@ -22,8 +23,9 @@ RUN --mount=type=secret,id=pip.conf \
     && if [ -s /run/secrets/pip.conf ]; then \
         awk '/^-----BEGIN/ { found = 1 } { print >> (found ? ENVIRON["PIP_CERT"] : ENVIRON["PIP_CONFIG_FILE"]) }' /run/secrets/pip.conf; \
     fi \
-    && /opt/redpaxos/bin/pip wheel --quiet --no-deps --wheel-dir /wheel . \
-    && /opt/redpaxos/bin/pip install --quiet "$(echo /wheel/*.whl)[fast,gateway,server]" \
+    && pip install --quiet --constraint constraints.txt hatchling \
+    && pip wheel --quiet --no-build-isolation --no-deps --wheel-dir /wheel . \
+    && /opt/redpaxos/bin/pip install --quiet --constraint constraints.txt "$(echo /wheel/*.whl)[fast,gateway,server]" \
     && /opt/redpaxos/bin/pip uninstall --quiet --yes pip setuptools
 
 FROM python:3.11-slim-bookworm

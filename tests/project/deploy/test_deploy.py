@@ -252,3 +252,12 @@ def test_make_up_passes_mirror_and_ca_certificate_as_one_secret_and_leaves_no_co
     assert result.returncode == 0
     assert "index-url = https://mirror.example\n-----BEGIN CERTIFICATE-----\n" in result.stdout
     assert not Path(result.stdout.split()[1]).exists()
+
+
+def test_the_image_installs_only_pinned_versions_and_its_context_has_what_it_copies():
+    lines = (ROOT / "docker/Dockerfile").read_text().splitlines()
+    assert {"--constraint constraints.txt" in line for line in lines if "pip install" in line} == {True}
+    assert {"--no-build-isolation" in line for line in lines if "pip wheel" in line} == {True}
+    copied = {name for line in lines if line.startswith("COPY") and "--from" not in line for name in line.split()[1:-1]}
+    assert "constraints.txt" in copied
+    assert {f"!{name}" for name in copied} <= set((ROOT / ".dockerignore").read_text().splitlines())
