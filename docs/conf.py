@@ -36,7 +36,14 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[1]))
 project = "redpaxos"
 release = redpaxos.__version__
 root_doc = "README"
-include_patterns = ["*.md", "docs/*.md", "docs/internals/*.md", "docs/reference/*.rst", "tests/*.md"]
+include_patterns = [
+    "*.md",
+    "docs/*.md",
+    "docs/internals/*.md",
+    "docs/reference/*.rst",
+    "tests/*.md",
+    "examples/orders/*.md",
+]
 exclude_patterns = [".*", "build", "mutants", "proof", "DESCRIPTION.md"]
 extensions = ["myst_parser", "sphinx.ext.autodoc", "sphinx.ext.viewcode", "docs.drawing.source_pages"]
 smartquotes = False  # They would turn the two hyphens of an option into a dash.

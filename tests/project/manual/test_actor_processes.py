@@ -88,6 +88,7 @@ def door(tmp_path, files, monkeypatch):
 @pytest.mark.needs("Linux", "openssl", "redis-server with TLS")
 def test_six_actor_processes_lose_nothing_while_each_is_killed(tmp_path, files, door):
     program = printed("docs/actors.md", "sys.argv")
+    assert (ROOT / "examples/actor_process.py").read_text(encoding="utf-8").endswith(program)
     with ExitStack() as stack:
 
         def start(name):

@@ -1,0 +1,115 @@
+"""Run a copy of the order service: its own tests, on an embedded cluster, and on six actor processes."""
+
+import json
+import re
+import shutil
+import subprocess
+import sys
+from contextlib import ExitStack, closing, contextmanager, suppress
+from http.client import HTTPConnection
+
+import pytest
+
+import redpaxos
+from tests.helpers.cluster import eventually
+from tests.helpers.servers import free_port
+from tests.project.examples.programs import ENVIRONMENT, EXAMPLES
+from tests.project.manual.pages import blocks
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+SECONDS = 120
+README = (EXAMPLES / "orders/README.md").read_text(encoding="utf-8")
+(PLACED,) = re.findall(r"-d '(.*)'", README)
+(ORDER,) = json.loads(re.search(r"^\[\{.*", README, re.MULTILINE)[0])
+
+
+@pytest.fixture
+def folder(tmp_path):
+    for path in (*EXAMPLES.glob("orders/*.py"), EXAMPLES / "actor_process.py"):
+        shutil.copy(path, tmp_path)
+    return tmp_path
+
+
+@contextmanager
+def running(folder, variables, *arguments):
+    """Yield a Python process, whose standard error goes to a file that is named after its last argument."""
+    with (
+        (folder / f"{arguments[-1]}.log").open("w") as log,
+        subprocess.Popen([sys.executable, *arguments], cwd=folder, env=ENVIRONMENT | variables, stderr=log) as process,
+    ):
+        try:
+            yield process
+        finally:
+            process.kill()
+
+
+@contextmanager
+def serving(folder, variables):
+    """Yield a function that returns the service's answer, or None if it is not listening. End it with SIGTERM."""
+    port = free_port()
+
+    def request(path, event=None, key=""):
+        assert process.poll() is None, (folder / "run.py.log").read_text()
+        headers = {"Content-Type": "application/json", "Idempotency-Key": key}
+        with suppress(ConnectionRefusedError), closing(HTTPConnection("127.0.0.1", port)) as connection:
+            connection.request("POST" if event else "GET", path, event, headers)
+            return json.load(connection.getresponse())
+        return None
+
+    with running(folder, variables | {"PORT": str(port)}, "run.py") as process:
+        yield request
+        process.terminate()
+        assert process.wait(SECONDS) == 0
+    assert "Traceback" not in (folder / "run.py.log").read_text()
+
+
+def place_the_order_of_the_readme(request):
+    eventually(lambda: request("/orders/7/events", PLACED, "first") == {"version": 1}, SECONDS)
+    eventually(lambda: request("/orders") == [ORDER], SECONDS)
+
+
+def actors_of_the_manual():
+    """Return the role of each actor that the manual's commands start."""
+    (commands,) = [block.text for block in blocks("docs/actors.md") if "python actor_process.py" in block.text]
+    found = re.findall(r"(?:for name in (.*); do )?python actor_process.py (\w+) (\S+)", commands)
+    return {name: role for names, role, only in found for name in (names or only).split()}
+
+
+def test_the_services_own_tests_pass(folder):
+    command = [sys.executable, "-m", "pytest", "-Werror", "-p", "redpaxos.simulation.pytest_plugin"]
+    done = subprocess.run(command, cwd=folder, env=ENVIRONMENT, capture_output=True, text=True, check=False)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert "5 passed" in done.stdout
+
+
+def test_one_command_runs_the_service_on_an_embedded_cluster(folder):
+    with serving(folder, {"TMPDIR": str(folder)}) as request:
+        place_the_order_of_the_readme(request)
+    assert "all orders are lost" in (folder / "run.py.log").read_text()
+    assert not list(folder.rglob("*.sqlite3"))
+
+
+@pytest.mark.server
+@pytest.mark.processes
+def test_the_service_runs_on_six_actor_processes(folder, redis_server):
+    variables = {"REDPAXOS_CLUSTER": "order-service", "REDPAXOS_REDIS": redis_server.url, "REDPAXOS_TIMEOUT": "120"}
+    roles = actors_of_the_manual()
+    assert len(roles) == 6
+    with ExitStack() as stack, redpaxos.connect(env=variables) as client:
+        actors = {
+            name: stack.enter_context(running(folder, variables, "actor_process.py", role, name))
+            for name, role in roles.items()
+        }
+        eventually(lambda: all("is running" in (folder / f"{name}.log").read_text() for name in roles), SECONDS)
+        with serving(folder, variables) as request:
+            place_the_order_of_the_readme(request)
+            actors.pop("p1").kill()
+            eventually(lambda: request("/orders/7/events", '{"type": "paid"}', "second") == {"version": 2}, SECONDS)
+            eventually(lambda: request("/orders") == [ORDER | {"status": "paid", "version": 2}], SECONDS)
+        assert [entry.value["type"] for entry in client.log()] == ["placed", "paid"]
+        assert not client.consumer("orders").status().workers
+        for name, process in actors.items():
+            process.terminate()
+            assert process.wait(SECONDS) == 0
+            assert f"{roles[name]} {name} has stopped" in (folder / f"{name}.log").read_text()
