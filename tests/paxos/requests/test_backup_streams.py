@@ -163,6 +163,14 @@ def test_a_node_forgets_finished_backups_before_a_running_one():
     assert (values(node), len(node.replica.backup_holds.logs)) == ([command("a").value], 256)
 
 
+def test_listing_the_versions_does_not_read_the_values_of_the_log(monkeypatch):
+    node = node_with(*(append(str(number % 10)) for number in range(200)))
+    learned, pages = node.store.learned, []
+    monkeypatch.setattr(node.store, "learned", lambda *arguments: pages.append(learned(*arguments)) or pages[-1])
+    assert versions(node) == dict.fromkeys("0123456789", 20)
+    assert sum(map(len, pages)) < 5
+
+
 def test_the_first_stream_counts_before_it_is_written():
     node = node_with()
     effects = node.replica.handle("p1", chosen(node, append("a")))
