@@ -25,9 +25,10 @@ from redpaxos.actors.storage.system import lock_file, require_disk_stores
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
 from redpaxos.admin.backup.mounts import can_hold_stores
 from redpaxos.admin.backup.progress import Progress, tracked
-from redpaxos.admin.backup.saving import State, damage_advice, merged_decrees, save
+from redpaxos.admin.backup.saving import save
 from redpaxos.admin.backup.scratch import scratch_in
 from redpaxos.admin.backup.stand_ins import StandIn
+from redpaxos.admin.backup.state import State, damage_advice, merged_decrees
 from redpaxos.classes.wrapping import as_machine, wrapping_classes
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import ZERO, Ballot

@@ -4,13 +4,13 @@ The bound is an id and not a distance from the backup's ids. A generator jumps o
 of a restored cluster can be far behind the ids that this cluster issued a moment later.
 """
 
-from redpaxos.admin.backup.file import BackupFile, KeyRecord
+from redpaxos.admin.backup.file import Backup, KeyRecord
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
 from redpaxos.paxos.machines.kv.store import IDS_KEY
 
 
-def check_id_bound(ids_above: object, backup: BackupFile, default_bound: int) -> None:
+def check_id_bound(ids_above: object, backup: Backup, default_bound: int) -> None:
     """Raise RejectedError if the bound is invalid, or if the backup shows that a higher id was issued."""
     # With ids above the store's revision, the default jump of a later restore would be too small.
     if type(ids_above) is not int or not 0 <= ids_above <= default_bound:

@@ -12,7 +12,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from redpaxos.admin.backup.file import BackupFile, EntryRecord, StreamRecord
+from redpaxos.admin.backup.file import Backup, EntryRecord, StreamRecord
 from redpaxos.paxos.batch import NO_DIGEST, trimmed_value, trimmed_values
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command, LogCommand, Part
 
@@ -79,7 +79,7 @@ def _whole_batch(entries: list[EntryRecord]) -> list[EntryRecord]:
 class RestoredLog:
     """The commands that rebuild a backup's log. They depend only on the file, so a restore can resume anywhere."""
 
-    def __init__(self, backup: BackupFile, *, keeps_times: bool) -> None:
+    def __init__(self, backup: Backup, *, keeps_times: bool) -> None:
         self._keeps_times = keeps_times
         self._last_time = backup.header.last_time if keeps_times else 0
         self._end_revision = backup.header.log_revision + 1

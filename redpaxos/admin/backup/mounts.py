@@ -24,6 +24,19 @@ def create_private(path: Path) -> BinaryIO:
     return open(path, "xb", opener=lambda name, flags: os.open(name, flags, 0o600))
 
 
+def move_unless_taken(source: Path, target: Path) -> bool:
+    """Rename a file and return True, unless the target exists. Without hard links, the check is a separate step."""
+    try:
+        os.link(source, target)
+    except OSError:
+        if os.path.lexists(target):
+            return False
+        source.rename(target)
+    else:
+        source.unlink()
+    return True
+
+
 def sync_file(file: BinaryIO) -> None:
     """Sync a flushed file with the strongest supported call. macOS shares support fsync() but not F_FULLFSYNC."""
     if not _try_sync(lambda: sync_descriptor(file.fileno()), _UNSUPPORTED):

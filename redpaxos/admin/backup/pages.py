@@ -32,14 +32,14 @@ def log_pages(node: str, read: ReadPage, revision: int, end: int) -> Iterator[Ba
 
 
 class ReadAhead:
-    """Consecutive pages of the log in an anonymous temporary file. Close it when done."""
+    """Consecutive pages of the log from a revision on, in an anonymous temporary file. Close it when done."""
 
-    def __init__(self, node: str, read: ReadPage, directory: Path | None) -> None:
+    def __init__(self, node: str, read: ReadPage, revision: int, directory: Path | None) -> None:
         self._node = node
         self._read = read
         self._file = tempfile.TemporaryFile(buffering=0, dir=directory)  # noqa: SIM115
         self._sizes: list[int] = []
-        self._end = 0
+        self._end = revision
         self._is_full = False
 
     def extend(self, end: int) -> None:

@@ -1,36 +1,37 @@
-"""Manage a directory of timestamped backups: name a new backup, verify it, and delete the oldest."""
+"""Verify a new backup in a directory of dated backups, and delete the oldest with their increments."""
 
-import re
+import os
 from contextlib import suppress
-from datetime import UTC, datetime
 from pathlib import Path
 
-from redpaxos.admin.backup.file import BackupFile, Header, read_header
+from redpaxos.admin.backup.file import BackupFile, Header
+from redpaxos.admin.backup.folder import Listing, list_backups
 from redpaxos.admin.backup.progress import Progress
 from redpaxos.admin.backup.saving import why_kept
 from redpaxos.errors import NotDoneError, RejectedError
 
 
-def dated_path(directory: Path, cluster: str) -> Path:
-    """Return the path for a backup that is taken now. The names of one cluster's backups sort by time."""
-    return directory / f"{cluster}-{datetime.now(UTC):%Y%m%dT%H%M%SZ}.backup"
-
-
-def verify_and_prune(new: Path, keep_count: int, progress: Progress | None = None) -> list[str]:
-    """Verify a new backup, delete the oldest superseded backups until `keep_count` remain, and return warnings.
+def verify_and_prune(
+    new: Path, keep_count: int, progress: Progress | None = None, earlier: Listing | None = None
+) -> list[str]:
+    """Verify a new backup, delete the oldest superseded full backups until `keep_count` remain, and return warnings.
 
     A backup with another cluster ID, or with data that the new one lacks, is neither counted nor deleted. A cluster
     that lost its disks and bootstrapped again therefore cannot evict the backups of its predecessor.
+
+    `earlier` lists the files from before the new backup began. Only those are deleted, so that overlapping commands
+    cannot delete each other's results.
     """
     try:
         header = _verified(new, progress)
-        pattern = re.compile(re.escape(header.cluster) + r"-\d{8}T\d{6}Z\.backup")
-        # The new file is never a candidate, even if the clock was set back.
-        others = [path for path in new.parent.iterdir() if path != new and pattern.fullmatch(path.name)]
-        reasons = {path: _why_protected(path, header) for path in sorted(others, reverse=True) if path.is_file()}
-        superseded = [path for path, reason in reasons.items() if not reason]
-        for path in superseded[keep_count - 1 :]:
-            path.unlink(missing_ok=True)
+        listing = list_backups(new.parent, header.cluster)
+        reasons = listing.unreadable | {path: why_kept(former, header) for path, former in listing.full.items()}
+        older = _older_than(new, header, earlier or listing)
+        superseded = [path for path in listing.full if path in older and not reasons[path]]
+        for base in superseded[keep_count - 1 :]:
+            reasons[base] = _delete_chains(base, listing, header)
+        # This needs a new listing, because an overlapping command may just have continued a deleted chain.
+        _delete_orphans(list_backups(new.parent, header.cluster), header)
     except OSError as error:
         raise NotDoneError(f"{new} was written, but old backups could not be deleted: {error}") from error
     return [f"{path} is kept, because {reason}" for path, reason in reasons.items() if reason]
@@ -47,12 +48,33 @@ def _verified(path: Path, progress: Progress | None) -> Header:
         raise NotDoneError(f"{path} failed verification, so all older backups are kept: check the disk") from error
 
 
-def _why_protected(path: Path, new: Header) -> str:
-    """Return why the new backup does not supersede this file, or an empty string if it does."""
-    try:
-        with path.open("rb") as file:
-            return why_kept(read_header(file, "it"), new)
-    except RejectedError as error:
-        return str(error)
-    except OSError as error:
-        return f"it cannot be read ({error.strerror})"
+def _older_than(new: Path, header: Header, listing: Listing) -> set[Path]:
+    """Return the full backups that precede the new file or, if that is an increment, its base."""
+    if not header.previous:
+        return listing.full.keys() - {new}
+    # The command that wrote a backup with the same slot may be deleting the base.
+    base = listing.full.get(new.with_name(header.base))
+    return {path for path, former in listing.full.items() if base is not None and former.slot < base.slot}
+
+
+def _delete_chains(base: Path, listing: Listing, new: Header) -> str:
+    """Delete a full backup with its increments, or return why one of them must be kept."""
+    increments = listing.increments_of(base)
+    for path in increments:
+        if reason := why_kept(listing.increments[path], new):
+            return f"{path.name} needs it, which is kept because {reason}"
+    # In this order, an interruption leaves only files that can be restored.
+    for path in [*increments, base]:
+        path.unlink(missing_ok=True)
+    return ""
+
+
+def _delete_orphans(listing: Listing, new: Header) -> None:
+    """Delete the superseded increments that lack an earlier file, as after the `--keep` of a release before 10."""
+    for path, header in reversed(listing.increments.items()):
+        if why_kept(header, new):
+            continue
+        try:
+            os.lstat(path.with_name(header.previous))
+        except FileNotFoundError:
+            path.unlink(missing_ok=True)

@@ -12,8 +12,10 @@ from msgspec.structs import replace
 
 from redpaxos.admin.backup.file import DecreeRecord, Header, Summary
 from redpaxos.admin.backup.pages import ReadAhead
+from redpaxos.admin.backup.predecessor import Predecessor
 from redpaxos.admin.backup.progress import Progress
-from redpaxos.admin.backup.saving import KEEP_ADVICE, State, damage_advice, has_content, merged_decrees, save
+from redpaxos.admin.backup.saving import KEEP_ADVICE, has_content, save
+from redpaxos.admin.backup.state import State, damage_advice, merged_decrees
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
 from redpaxos.client.forgetting import list_decrees
@@ -77,6 +79,7 @@ class Source(State):
         *,
         needs_quorum: bool = True,
         scratch_directories: Sequence[Path | None] = (),
+        after: Header | None = None,
     ) -> None:
         self._client = client
         self._timeout = timeout
@@ -95,7 +98,7 @@ class Source(State):
         is_being_trimmed = end_slot is not None and (report.first_revision or 1) > 1
         self._ahead_end = (report.revision or 0) + 1
         self._scratch_directories = scratch_directories if is_being_trimmed else ()
-        super().__init__(report.node, client.cluster_id, has_quorum=end_slot is not None)
+        super().__init__(report.node, client.cluster_id, has_quorum=end_slot is not None, after=after)
         # Learned slots are not synced, so a node that has restarted since the confirmation may have lost some.
         if end_slot is not None and self.moment.slot < end_slot:
             raise NotDoneError(f"node {self.node} has restarted, and lacks slot {end_slot - 1}: try again")
@@ -113,7 +116,7 @@ class Source(State):
             return super()._take_moment()
         for directory in self._scratch_directories:
             with suppress(OSError):  # Without a temporary file, the backup succeeds unless a trim overtakes it.
-                self._ahead = ReadAhead(self.node, self._current_page, directory)
+                self._ahead = ReadAhead(self.node, self._current_page, self._first_new_revision, directory)
                 break
         if self._ahead is not None:
             self._ahead.extend(self._ahead_end)
@@ -279,19 +282,30 @@ def take_backup(
     allow_missing_machines: bool = False,
     timeout: float = 10.0,
     progress: Progress | None = None,
+    predecessor: Predecessor | None = None,
 ) -> tuple[Header, Summary]:
     """Write a backup of a running cluster to a file or a stream, and return its header and summary.
 
     Raises NotDoneError if a step takes more than `timeout` seconds, or if a trim has overtaken the backup. Raises
     RejectedError if the existing file is newer or from another history, unless `force` is set, or if a state machine
     cannot be saved, unless `allow_missing_machines` is set. In all these cases the file is unchanged.
+
+    With `predecessor`, the backup is incremental, or this function raises NoPredecessorError.
     """
     # A container may have no writable directory but the backup's.
     scratch = (None, path.parent) if isinstance(path, Path) else (None,)
-    with closing(Source(client, timeout, needs_quorum=needs_quorum, scratch_directories=scratch)) as source:
+    after = predecessor.header if predecessor else None
+    source = Source(client, timeout, needs_quorum=needs_quorum, scratch_directories=scratch, after=after)
+    with closing(source):
         # Without a quorum this node may lack acknowledged writes, so overwriting a file requires `force`.
         if not source.has_quorum and not force and isinstance(path, Path) and has_content(path):
             raise NotDoneError(f"no quorum answered, and {path} may have more than node {source.node}: {KEEP_ADVICE}")
         return save(
-            source, cluster, path, force=force, allow_missing_machines=allow_missing_machines, progress=progress
+            source,
+            cluster,
+            path,
+            force=force,
+            allow_missing_machines=allow_missing_machines,
+            progress=progress,
+            predecessor=predecessor,
         )

@@ -24,7 +24,7 @@ from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.cli.signals import available_signals
 
 if TYPE_CHECKING:
-    from redpaxos.admin.backup.file import BackupFile, Header, Summary
+    from redpaxos.admin.backup.file import Backup, Header, Summary
     from redpaxos.admin.backup.progress import Progress
     from redpaxos.paxos.context import Machines
 
@@ -51,8 +51,14 @@ def _offline_machines(context: click.Context, parameter: click.Parameter, texts:
     "--keep",
     type=click.IntRange(min=1),
     metavar="COUNT",
-    help="Treat FILE as a directory: add a dated backup, verify it, and keep this cluster's newest COUNT backups."
-    " Implies --require-quorum.",
+    help="Treat FILE as a directory: add a dated backup, verify it, and keep this cluster's newest COUNT full backups"
+    " with their incremental ones. Implies --require-quorum.",
+)
+@click.option(
+    "--incremental",
+    is_flag=True,
+    help="With --keep: save only the log entries since the directory's newest backup, and all other data whole."
+    " Takes a full backup if there is none to continue.",
 )
 @click.option(
     "--require-quorum", is_flag=True, help="Exit with 4 if there is no quorum, instead of saving what one node has."
@@ -87,6 +93,7 @@ def backup(
     *,
     file: str,
     keep: int | None,
+    incremental: bool,
     require_quorum: bool,
     force: bool,
     directories: Sequence[Path],
@@ -107,7 +114,7 @@ def backup(
     To verify a backup file without a cluster, use `redpaxos restore --verify-only FILE`.
     """
     from redpaxos.admin.backup.directories import back_up_directories
-    from redpaxos.admin.backup.retention import dated_path, verify_and_prune
+    from redpaxos.admin.backup.scheduled import add_backup
     from redpaxos.admin.backup.source import take_backup
 
     is_directory = file != "-" and os.path.isdir(file)
@@ -115,13 +122,16 @@ def backup(
         raise click.BadParameter(f"{file!r} is a directory: name a file, or add --keep", param_hint="FILE")
     if keep and not is_directory:
         raise click.BadParameter(f"--keep needs an existing directory, and {file!r} is not one", param_hint="FILE")
+    if incremental and not keep:
+        raise click.UsageError("--incremental requires a directory and --keep")
     if keep and (directories or force):
         raise click.UsageError("--keep cannot be combined with --data-dir or --force")
     if machines and not directories:
         raise click.UsageError("--machines requires --data-dir; running nodes save their machines themselves")
     if directories and require_quorum:
         raise click.UsageError("--require-quorum needs running nodes, so it cannot be combined with --data-dir")
-    path = dated_path(Path(file), cluster.name) if keep else Path(file)
+    path = Path(file)
+    warnings: list[str] = []
     with _cleaning_up_at_signals(), _progress_line() as progress, ExitStack() as stack:
         target = stack.enter_context(_standard_output()) if file == "-" else path
         if directories:
@@ -135,22 +145,32 @@ def backup(
                 allow_missing_machines=allow_missing_machines,
                 progress=progress,
             )
+        elif keep:
+            path, header, summary, warnings = add_backup(
+                stack.enter_context(cluster.connect()),
+                cluster.name,
+                path,
+                keep,
+                incremental=incremental,
+                allow_missing_machines=allow_missing_machines,
+                progress=progress,
+                timeout=timeout,
+            )
         else:
             client = stack.enter_context(cluster.connect())
             header, summary = take_backup(
                 client,
                 cluster.name,
                 target,
-                needs_quorum=require_quorum or bool(keep),
+                needs_quorum=require_quorum,
                 force=force,
                 allow_missing_machines=allow_missing_machines,
                 progress=progress,
                 timeout=timeout,
             )
-        warnings = verify_and_prune(path, keep, progress) if keep else []
     # If the backup went to standard output, the report must go elsewhere.
     with redirect_stdout(sys.stderr if file == "-" else sys.stdout):
-        _report("saved and verified" if keep else "saved", header, summary, *warnings, as_json=as_json)
+        _report("saved and verified" if keep else "saved", header, summary, *warnings, as_json=as_json, file=path)
 
 
 _verify_only_option = click.option(
@@ -204,6 +224,8 @@ def restore(*, file: BinaryIO, ids_above: int | None, cluster: Cluster, timeout:
     Reads all data back afterwards and verifies it against FILE. Use - as FILE to read standard input. Keep writers
     away until the restore has begun; clients then wait for its end. --timeout applies to each step.
 
+    An incremental FILE needs the earlier files beside it, back to its full backup.
+
     Exits with 3, without writing anything, if FILE is corrupt or the cluster has other data. After an interruption or
     exit code 5, run the command again to resume. Warns if the original cluster is still running.
     """
@@ -226,14 +248,14 @@ def restore(*, file: BinaryIO, ids_above: int | None, cluster: Cluster, timeout:
     _report(outcome, saved.header, saved.summary, *warnings, as_json=as_json)
 
 
-def _read_backup(file: BinaryIO) -> "BackupFile":
+def _read_backup(file: BinaryIO) -> "Backup":
     """Read and verify a whole backup."""
-    from redpaxos.admin.backup.file import BackupFile
+    from redpaxos.admin.backup.chain import open_backup
 
     if file.isatty():
         raise click.BadParameter("backups cannot be read from a terminal: use a file or a pipe", param_hint="FILE")
     with _progress_line() as progress:
-        return BackupFile(file, progress=progress)
+        return open_backup(file, progress=progress)
 
 
 @contextmanager
@@ -334,7 +356,9 @@ def _cleaning_up_at_signals() -> Iterator[None]:
             signal.raise_signal(received[0])
 
 
-def _report(outcome: str, header: "Header", summary: "Summary", *more_warnings: str, as_json: bool) -> None:
+def _report(
+    outcome: str, header: "Header", summary: "Summary", *more_warnings: str, as_json: bool, file: Path | None = None
+) -> None:
     """Print a backup's summary, and warnings about its omissions."""
     from msgspec.structs import asdict
 
@@ -344,9 +368,12 @@ def _report(outcome: str, header: "Header", summary: "Summary", *more_warnings: 
     for warning in warnings:
         say(warning)
     if as_json:
-        print_json({"outcome": outcome} | asdict(header) | asdict(summary) | {"warnings": warnings})
+        written = {"file": str(file)} if file else {}
+        print_json({"outcome": outcome} | written | asdict(header) | asdict(summary) | {"warnings": warnings})
     else:
         decrees = f"decrees {summary.decrees}, forgotten decrees {summary.forgotten_decrees}"
         machines = f", state machines {len(header.machines)}" if header.machines else ""
         streams = f", streams {summary.streams}" if summary.streams else ""
         print_line(f"{outcome}: keys {summary.keys}, log entries {summary.entries}, {decrees}{machines}{streams}")
+        if header.previous:
+            print_line(f"incremental backup {header.earlier_file_count} after {header.base}")

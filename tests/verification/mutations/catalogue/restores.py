@@ -29,6 +29,14 @@ MUTANTS = (
         "the backup lacks entries",
     ),
     Mutant(
+        "a chain of backups keeps the values that were trimmed between its files",
+        "BackupChain._entries",
+        "remains_of(entries, self.summary.first_revision)",
+        "entries",
+        "an incremental backup restores exactly the state at its moment",
+        "tests/admin/backup/test_incremental.py::test_a_value_that_was_trimmed_after_the_full_backup_is_not_restored",
+    ),
+    Mutant(
         "a command in flight is appended during a restore",
         "RestoreState.skips_commands",
         "self.is_unfinished",

@@ -1,0 +1,241 @@
+"""Read the records of a backup from one replica, whether its node is running or stopped."""
+
+import heapq
+import secrets
+from abc import ABC, abstractmethod
+from collections.abc import Iterable, Iterator
+from functools import partial
+from itertools import groupby
+from operator import attrgetter
+
+import msgspec
+from msgspec.structs import astuple
+
+from redpaxos.admin.backup.file import (
+    DecreeRecord,
+    EntryRecord,
+    Header,
+    KeyRecord,
+    StreamRecord,
+    Summary,
+)
+from redpaxos.admin.backup.log import PLACEHOLDER, by_command, remains_of
+from redpaxos.admin.backup.pages import log_pages
+from redpaxos.admin.backup.progress import Progress, tracked
+from redpaxos.errors import NotDoneError
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.machines.kv.hidden import hidden_at
+from redpaxos.paxos.machines.loading import Image
+from redpaxos.paxos.messages.backups import OVERTAKEN, BackupPage, Moment, ReadBackup, Section
+from redpaxos.paxos.notes import decode_notes
+from redpaxos.paxos.releases import STREAM_RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
+
+# A backup without streams stays readable for older releases, unless that takes more lines than this.
+_NEEDLESS_ENTRY_COUNT = 1000
+# How many pages of the trimmed entries are searched for such lines.
+_SAMPLE_COUNT = 32
+
+
+class State(ABC):
+    """A point-in-time view of one replica's state, read page by page (paxos/requests/backups.py).
+
+    Read its streams first, and its keys and state machine images before its entries. With `after`, the view omits the
+    entries and the last versions that the log already had at that earlier backup.
+    """
+
+    # See the Header fields of the same names.
+    stopped_nodes: tuple[str, ...] = ()
+    unconfirmed_slot_count = 0
+    voters: tuple[str, ...] = ()
+    votes_left_out: tuple[str, ...] = ()
+
+    def __init__(self, node: str, cluster_id: str, *, has_quorum: bool, after: Header | None = None) -> None:
+        self._first_new_slot = after.slot if after else 0
+        self._first_new_revision = after.log_revision + 1 if after else 1
+        self.node = node
+        self.cluster_id = cluster_id
+        self.has_quorum = has_quorum
+        # The first read makes the replica freeze its state under this number, and later reads refer to it. The number
+        # is random, so that concurrent backups do not collide.
+        self._backup_number = secrets.randbits(60)
+        self._has_votes = not has_quorum and self._execute_votes()
+        self.moment = self._take_moment()
+        self.summary = Summary(
+            first_revision=self.moment.first_revision, first_id_revision=self.moment.first_id_revision
+        )
+
+    def saved_keys(self) -> Iterator[KeyRecord]:
+        """Yield the keys that are not ephemeral, in the order in which they were created."""
+        hidden = hidden_at(self.moment.release)
+        position = 0
+        saved_count = 0
+        while position < self.moment.key_count:
+            page = self._read(Section.KEYS, position)
+            position = page.position
+            saved_count += len(page.keys)
+            self.summary.keys += sum(not key.key.startswith(hidden) for key in page.keys)
+            yield from (KeyRecord(*astuple(key)) for key in page.keys)
+        # The position counts all keys, including the ephemeral ones that the pages skip.
+        self.summary.ephemeral_keys_left_out = position - saved_count
+
+    def images(self) -> dict[str, Image]:
+        """Return the images of the user state machines by name.
+
+        The result is empty if the cluster has no id, as is the case below cluster version 4.
+        """
+        if not (self.moment.machines and self.cluster_id):
+            return {}
+        encoded = bytearray()
+        while piece := self._read(Section.MACHINES, len(encoded)).images:
+            encoded += piece
+        return msgspec.msgpack.decode(encoded, type=dict[str, Image])
+
+    def streams(self, progress: Progress | None = None) -> list[StreamRecord]:
+        """Return the last version of every stream, in the order of their revisions."""
+        last = {stream.name: stream for stream in tracked(self._versions(), progress, "reading streams")}
+        self.summary.streams = len(last)
+        return sorted(last.values(), key=attrgetter("revision"))
+
+    def _versions(self) -> Iterator[StreamRecord]:
+        """Yield the last version of each run that the replica still has, the oldest first."""
+        slot = self._first_new_slot
+        while self.moment.has_streams and slot < self.moment.slot:
+            page = self._read(Section.STREAMS, slot)
+            runs = (run for notes in page.notes for run in decode_notes(notes).runs)
+            yield from (StreamRecord(run.stream, run.last_version, run.revision + run.count - 1) for run in runs)
+            slot = page.position
+
+    def has_many_needless_entries(self) -> bool:
+        """Return whether a sparse backup would be much shorter, and the cluster can no longer be downgraded.
+
+        A long range of trimmed entries is only sampled, because the answer affects nothing but the size of the file.
+        """
+        if self.moment.release < STREAM_RELEASE:
+            return False
+        count = 0
+        revision = 0
+        for remaining_count in range(_SAMPLE_COUNT, 0, -1):
+            page = self._read(Section.LOG_SAMPLE, revision)
+            end = min(page.first_revision, self.moment.end_revision)
+            begin = max(revision, page.first_id_revision)
+            page_end = min(page.position + len(page.entries), end)
+            count += max(0, page_end - begin) - sum(1 for entry in page.entries if entry.id and entry.revision < end)
+            revision = max(page_end, begin + (end - begin) // remaining_count)
+            if count > _NEEDLESS_ENTRY_COUNT or revision >= end:
+                break
+        return count > _NEEDLESS_ENTRY_COUNT
+
+    def entries(self, *, lists_removed: bool = True, follows_trims: bool = False) -> Iterator[EntryRecord]:
+        """Yield the entries of the moment, from the first id on. Raises NotDoneError if a trim has deleted any since.
+
+        Without `lists_removed`, trimmed entries of which the replica has kept nothing may be omitted. With
+        `follows_trims`, a later trim is no error, and the summary records it.
+        """
+        summary = self.summary
+        end = self.moment.end_revision
+        revision = max(summary.first_id_revision, self._first_new_revision)
+        for page in self._log_pages(revision):
+            # A node that is old or has restarted reports later trims. Those matter only between `revision` and `end`.
+            if min(page.first_revision, end) > max(summary.first_revision, revision):
+                if not follows_trims:
+                    raise NotDoneError(f"{OVERTAKEN}, as node {self.node} has restarted or predates 0.10: try again")
+                summary.first_revision = min(page.first_revision, end)
+            if min(page.first_id_revision, end) > revision:
+                revision = min(page.first_id_revision, end)
+                summary.first_id_revision = revision
+            if lists_removed:
+                yield from (EntryRecord(number, "", PLACEHOLDER) for number in range(revision, min(page.position, end)))
+            yield from (
+                EntryRecord(
+                    entry.revision, entry.id, entry.value.decode(), entry.count, entry.time, entry.stream, entry.version
+                )
+                for entry in page.entries
+                if revision <= entry.revision < end
+            )
+            revision = max(revision, page.position + len(page.entries))
+        # Only the entries that still have their values count.
+        summary.entries = end - max(summary.first_revision, self._first_new_revision)
+
+    def time_of(self, revision: int) -> int:
+        """Return the time of an entry, or 0 if the entry has none or is trimmed."""
+        if revision < self.moment.first_revision:
+            return 0
+        entries = self._read(Section.LOG_SAMPLE, revision).entries
+        return next((entry.time for entry in entries if entry.revision == revision), 0)
+
+    def sparse_entries(self) -> Iterator[EntryRecord]:
+        """Like entries(), but yield only what remains of the trimmed entries."""
+        for entries in by_command(self.entries(lists_removed=False)):
+            yield from remains_of(entries, self.summary.first_revision)
+
+    def decrees(self) -> Iterator[DecreeRecord]:
+        """Yield the decrees by name, and count them in the summary."""
+        for decree in self._decrees():
+            if decree.json is None:
+                self.summary.forgotten_decrees += 1
+            else:
+                self.summary.decrees += 1
+            if decree.is_unconfirmed:
+                self.summary.unconfirmed_decrees += 1
+            yield decree
+
+    def _take_moment(self) -> Moment:
+        moment = self._read(Section.MOMENT, 0).moment
+        assert moment is not None
+        return moment
+
+    def _log_pages(self, revision: int) -> Iterator[BackupPage]:
+        """Yield pages that cover the moment's log from this revision on."""
+        return log_pages(self.node, partial(self._read, Section.LOG), revision, self.moment.end_revision)
+
+    def _read(self, section: Section, position: int) -> BackupPage:
+        return self._page_for(ReadBackup(0, self._backup_number, section, position, self._has_votes, RELEASE))
+
+    def _page_for(self, request: ReadBackup) -> BackupPage:
+        page = self._ask(request)
+        if page.problem:
+            raise NotDoneError(f"node {self.node} cannot continue, because {page.problem}: try again")
+        return page
+
+    def _execute_votes(self) -> bool:
+        """Roll a copy of the replica forward with the votes that it lacks. Return whether a copy was made."""
+        return False
+
+    @abstractmethod
+    def _ask(self, request: ReadBackup) -> BackupPage:
+        """Send a request to the replica, and return its response."""
+
+    @abstractmethod
+    def _decrees(self) -> Iterator[DecreeRecord]:
+        """Yield the decrees by name, without counting them."""
+
+
+def damage_advice(store: str = "log.sqlite3") -> str:
+    """Return the remedy for a damaged row in this store. Each value is stored twice, as a vote and in the log."""
+    return (
+        "Keep its data directory. A running node with an intact copy repairs it. Otherwise stop the nodes, copy that "
+        f"directory without its {store}* files, and back up the copy and all other directories with --data-dir "
+        "(docs/backup.md#an-entry-is-damaged)"
+    )
+
+
+def merged_decrees(stores: Iterable[Iterable[tuple[DecreeRecord, Ballot]]]) -> Iterator[DecreeRecord]:
+    """Merge the sorted decrees of several stores.
+
+    For each name, a forgotten decree takes precedence, then a learned value, then the vote with the highest ballot.
+    """
+    for _, found in groupby(heapq.merge(*stores, key=_name_of), _name_of):
+        decree, _ = max(found, key=_precedence)
+        yield decree
+
+
+def _name_of(found: tuple[DecreeRecord, Ballot]) -> str:
+    decree, _ = found
+    return decree.name
+
+
+def _precedence(found: tuple[DecreeRecord, Ballot]) -> tuple[bool, bool, Ballot]:
+    decree, ballot = found
+    is_forgotten = decree.json is None
+    return is_forgotten, not decree.is_unconfirmed, ballot
