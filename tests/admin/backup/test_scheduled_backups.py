@@ -123,7 +123,9 @@ def test_truncation_or_a_flipped_bit_is_detected_at_every_byte():
                 BackupFile(io.BytesIO(content))
 
 
-@pytest.mark.parametrize("words", [".", "missing --keep 1", "- --keep 1", ". --keep 0", ". --keep 1 --data-dir ."])
+@pytest.mark.parametrize(
+    "words", [".", "missing --keep 1", "- --keep 1", ". --keep 0", "file --incremental", ". --keep 1 --data-dir ."]
+)
 def test_retention_needs_a_directory_a_count_and_a_running_cluster(redpaxos, words):
     result = redpaxos("backup", *words.split(), "--cluster", "main", "--redis", "memory://")
     assert result.exit_code == 2
@@ -178,6 +180,18 @@ def test_the_scheduled_command_keeps_seven_backups(install, start_main, redpaxos
         node.end(signal.SIGKILL)
     assert redpaxos(*arguments, "--timeout", "0.5", env=variables).exit_code == 4
     assert sorted(directory.iterdir()) == kept
+
+
+def test_the_incremental_unit_and_job_are_the_daily_ones_with_one_more_option():
+    unit = dict(service("redpaxos-backup-incremental.service"))
+    before, after = unit["execstart"].split(" --incremental")
+    assert unit | {"execstart": before + after} == dict(service("redpaxos-backup.service"))
+    _, daily, frequent = (each["spec"] for each in yaml.safe_load_all((DEPLOY / "kubernetes-backup.yaml").read_text()))
+    pod = frequent["jobTemplate"]["spec"]["template"]["spec"]
+    pod["containers"][0]["args"].remove("--incremental")
+    assert frequent == daily | {"schedule": "5-55/10 * * * *"}
+    reader = manifest("kubernetes-backup-reader.yaml", "Pod")["spec"]
+    assert (reader["volumes"], reader["containers"][0]["env"]) == (pod["volumes"], pod["containers"][0]["env"])
 
 
 def on_terminal(*words):

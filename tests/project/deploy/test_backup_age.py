@@ -9,6 +9,10 @@ import pytest
 
 DEPLOY = Path(__file__).parents[3] / "docs/deploy"
 HOUR = 3600
+FULL = "redpaxos_backup_timestamp_seconds"
+INCREMENTAL = "redpaxos_incremental_backup_timestamp_seconds"
+JOB_CREATED = 'kube_cronjob_created{cronjob="redpaxos-backup-incremental"}'
+JOB_SUCCEEDED = 'kube_cronjob_status_last_successful_time{cronjob="redpaxos-backup-incremental"}'
 
 
 @pytest.mark.needs("Linux")
@@ -24,6 +28,17 @@ def test_the_script_reports_the_newest_backup_by_its_name(tmp_path, ages_hours, 
     assert (result.returncode, result.stdout) == (exit_code, f"redpaxos_backup_timestamp_seconds {seconds}\n")
 
 
+@pytest.mark.needs("Linux")
+@pytest.mark.parametrize(("full_hours", "incremental_hours", "exit_code"), [(25, 0.5, 0), (25, 2, 1), (27, 0.5, 1)])
+def test_the_script_judges_full_and_incremental_backups_separately(tmp_path, full_hours, incremental_hours, exit_code):
+    full, incremental = (datetime.now(UTC) - timedelta(hours=age) for age in (full_hours, incremental_hours))
+    (tmp_path / f"main-{full:%Y%m%dT%H%M%SZ}.backup").touch()
+    (tmp_path / f"main-{incremental:%Y%m%dT%H%M%SZ}-0123abcd.increment").touch()
+    result = subprocess.run(["sh", DEPLOY / "backup-age.sh", tmp_path], capture_output=True, text=True, check=False)
+    metrics = [f"{FULL} {int(full.timestamp())}", f"{INCREMENTAL} {int(incremental.timestamp())}"]
+    assert (result.returncode, result.stdout.splitlines()) == (exit_code, metrics)
+
+
 @pytest.mark.needs("promtool")
 @pytest.mark.parametrize(
     ("times", "alerts"),
@@ -34,6 +49,10 @@ def test_the_script_reports_the_newest_backup_by_its_name(tmp_path, ages_hours, 
         ({'kube_cronjob_status_last_successful_time{cronjob="redpaxos-backup"}': 2 * HOUR}, []),
         ({'kube_cronjob_status_last_successful_time{cronjob="redpaxos-backup"}': 0}, ["Old"]),
         ({'kube_cronjob_status_last_successful_time{cronjob="other"}': 2 * HOUR}, ["Unknown"]),
+        ({FULL: 0, INCREMENTAL: 26.5 * HOUR}, ["Old"]),
+        ({FULL: 2 * HOUR, INCREMENTAL: 25 * HOUR}, ["IncrementOld"]),
+        ({FULL: 2 * HOUR, JOB_CREATED: 0}, ["IncrementOld"]),
+        ({FULL: 2 * HOUR, JOB_CREATED: 0, JOB_SUCCEEDED: 26.5 * HOUR}, []),
     ],
 )
 def test_the_alerts_fire_for_an_old_or_unreported_backup(tmp_path, times, alerts):

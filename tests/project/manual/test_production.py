@@ -173,6 +173,8 @@ def test_the_production_setup_and_its_recovery_work_as_printed(tmp_path, monkeyp
         assert "verified: keys 1," in nodes[0].run("redpaxos restore --verify-only /var/lib/redpaxos-backups/*")
         nodes[0].run(report_age)
         check_backup_age(nodes[0])
+        nodes[0].run("systemctl start redpaxos-backup-incremental")
+        assert "backup 1 after" in nodes[0].run("redpaxos restore --verify-only /var/lib/redpaxos-backups/*.increment")
 
         with connect_application(application, nodes[0], monkeypatch) as client:
             rotate_password_and_certificate(
