@@ -18,6 +18,8 @@ from redpaxos.paxos.storage.reader import StoreReader
 
 # About 2,000 runs, which bounds how long a write waits behind a page.
 _NOTES_BYTES = 64 * 1024
+# Searching this many pages of notes takes about as long as listing the streams of one.
+_SEARCHED_PAGE_COUNT = 8
 
 
 class StreamLister:
@@ -38,12 +40,26 @@ class StreamLister:
             return sending(source, StreamsPage(message.number, (), end, end))
         is_stop_fixed = message.next_revision >= store_reader.horizon(LOG).first_revision
         stop = message.stop_revision if is_stop_fixed else end
-        page = store_reader.notes_from(start, self._notes_bytes)
-        runs = (run for notes in page.notes for run in decode_notes(notes).runs)
+        candidates, next_revision = self._search(message.prefix.encode(), start, min(stop, end))
+        runs = (run for notes in candidates for run in decode_notes(notes).runs)
         last_runs = {run.stream: run for run in runs if run.stream.startswith(message.prefix)}
         streams = tuple(
             (name, store_reader.last_version(name))
             for name, run in last_runs.items()
             if not 0 < store_reader.revision_of_version(name, run.last_version + 1) < stop
         )
-        return sending(source, StreamsPage(message.number, streams, page.end_revision, stop))
+        return sending(source, StreamsPage(message.number, streams, next_revision, stop))
+
+    def _search(self, prefix: bytes, start: int, stop: int) -> tuple[list[bytes], int]:
+        """Return the next notes that may have a stream with this prefix, and the revision at which to continue."""
+        candidates: list[bytes] = []
+        for _ in range(_SEARCHED_PAGE_COUNT):
+            page = self._store_reader.notes_from(start, self._notes_bytes)
+            # A name is part of the encoded notes, so those without the prefix need no decoding.
+            candidates += [notes for notes in page.notes if prefix in notes]
+            start = page.end_revision
+            # A slot without streams is slow to skip, because the store confirms that it has none.
+            is_costly = _SEARCHED_PAGE_COUNT * (len(candidates) + page.plain_count) > len(page.notes)
+            if is_costly or start >= stop:
+                break
+        return candidates, start

@@ -44,3 +44,10 @@ def test_a_stream_is_found_although_its_run_is_removed_ahead_of_the_scan():
     removal = Removed(LOG, node.store.learned_at_revision(LOG, 2).slot, 2, 3, ())
     end_cycle(node.store, node.roles, Effects(persist=(Horizon(LOG, first_revision=3), removal)))
     assert dict(streams).items() >= {("b", 2), ("c", 1)}
+
+
+def test_a_page_skips_a_bounded_number_of_slots_without_the_prefix():
+    node = leader_with(["a"] * 10 + ["rare/1", "not rare/2"] + ["a"] * 3)
+    [page] = node.receive(ListStreams(7, "rare/"), "c")
+    assert (page.streams, page.next_revision) == ((), 9)
+    assert list(listed(node, "rare/")) == [("rare/1", 1)]
