@@ -33,6 +33,7 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
 )
 from redpaxos.paxos.releases import RESTORE_GATE_RELEASE
+from redpaxos.paxos.settings import page_pause
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.storage.truncated_slots import assign_slots, find_truncated_slots
@@ -85,6 +86,8 @@ class CatchingUpLearner(Learner):
         self._page_source = ""
         # That node's next slot when the pause began.
         self._end_at_pause = 0
+        # The size of the values in the pages since this learner last reached the end of a sender's log.
+        self._fetched_bytes = 0
 
     def handle(self, source: str, message: LearnerMessage) -> Effects:
         """Count a vote, learn a value, or serve another learner."""
@@ -283,6 +286,8 @@ class CatchingUpLearner(Learner):
         if self.next_slot == former_next_slot:
             return effects + self._note_chosen_end(source, page.end)
         self._timeout_count = 0
+        page_bytes = sum([len(value) for _, value in page.values])
+        self._fetched_bytes = self._fetched_bytes + page_bytes if self.next_slot < page.end else 0
         return effects + self._continue_fetching(source, page.end)
 
     def _learn_from(self, page: ChosenPage) -> Effects:
@@ -345,11 +350,12 @@ class CatchingUpLearner(Learner):
         first_next_slot, first_source_end = self._fetched_from
         learned_count = self.next_slot - first_next_slot
         decided_count = source_end - first_source_end
-        if decided_count == 0 or learned_count <= 2 * decided_count:
+        pause_seconds = page_pause(self._settings, self._fetched_bytes)
+        if not pause_seconds or decided_count == 0 or learned_count <= 2 * decided_count:
             return self._ask_for_page(source)
         self._page_source = source
         self._end_at_pause = source_end
-        return Effects(timers=(StartTimer(NEXT_PAGE, self._settings.page_pause_seconds),))
+        return Effects(timers=(StartTimer(NEXT_PAGE, pause_seconds),))
 
 
 def _numbered_through(slot: int, page: ChosenPage) -> Horizon | None:

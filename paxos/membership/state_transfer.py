@@ -24,6 +24,7 @@ from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.messages.local import Begin, Expired, Refreshed, StateTransferred, Suspected
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
+from redpaxos.paxos.settings import page_pause
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import KnownChosen, PeerStore, Promised, Record, Truncated, Voted
 
@@ -136,6 +137,8 @@ class StateTransfer:
         self._next_requests = dict.fromkeys(self._sources, _START)
         # The number of pages from the current member.
         self._page_count = 0
+        # The size of the votes from all members.
+        self.received_bytes = 0
         # Whether a page was requested and has not arrived. Only that page is accepted: each page is compared with the
         # store, so the records of the previous page must be written first.
         self._is_asking = False
@@ -205,6 +208,7 @@ class StateTransfer:
         if not is_from_asked_member or page.asked != self._next_requests[source]:
             return NOTHING
         self._is_asking = False
+        self.received_bytes += sum([len(vote.value) for vote in page.votes])
         self._check_stores(source, page)
         for state in page.groups:
             if state.group == LOG:
@@ -243,7 +247,8 @@ class StateTransfer:
         if self._has_replica and self._saved_slot < self._truncated_slot:
             return self._await_replica()
         if len(self.answered_by) < self.needed_count:
-            pause_seconds = self._settings.page_pause_seconds / 2 ** (self._page_count // _PAGES_PER_SPEEDUP)
+            share = 0.5 ** (self._page_count // _PAGES_PER_SPEEDUP)
+            pause_seconds = share * page_pause(self._settings, self.received_bytes)
             return Effects(timers=(StartTimer(NEXT_STATE, pause_seconds),))
         self.is_over = True
         return self._finish()

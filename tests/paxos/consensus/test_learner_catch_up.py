@@ -358,3 +358,22 @@ def test_a_learner_that_gets_no_numbering_offers_the_value_once_it_knows_that_it
     page = ChosenPage(0, ((FIRST, VALUE),), 1)
     assert offers() == {Send(LEARNERS, page)}
     assert new_learner("n8").handle("n9", page).send_local == chosen_slots(0, 1)
+
+
+def pauses_in_catch_up(learner: CatchingUpLearner) -> list[bool]:
+    """Let a learner fetch six pages of 0.6 MB from a busy node, and return whether it pauses after each."""
+    first = learner.next_slot
+    values = ((FIRST, bytes(60_000)),) * 10
+    pages = [ChosenPage(first + 10 * number, values, first + 55 + number) for number in range(6)]
+    return [NEXT_PAGE in [timer.name for timer in learner.handle("p1", page).timers] for page in pages]
+
+
+def test_each_catch_up_stops_pausing_once_it_is_long() -> None:
+    learner = new_learner()
+    for _ in range(2):
+        assert pauses_in_catch_up(learner) == [False, True, True, False, False, False]
+
+
+def test_a_pause_above_the_default_throttles_a_long_catch_up_too() -> None:
+    learner = CatchingUpLearner(LOG, context("n9", settings=Settings(page_pause_seconds=0.2)), empty_store("n9"))
+    assert pauses_in_catch_up(learner) == [False, True, True, True, True, False]

@@ -15,7 +15,7 @@ from redpaxos.paxos.membership.admission import Admission, admission_of
 from redpaxos.paxos.membership.facts import ABSTAINS, ADMITTED
 from redpaxos.paxos.membership.state_transfer import NEXT_STATE, REPLICA, STATE_LOST, StateSource, StateTransfer
 from redpaxos.paxos.messages.local import Begin, Expired, StateTransferred
-from redpaxos.paxos.messages.membership import AskState, GroupState, Members, StatePage
+from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.messages.wire import Accept, Accepted, AskVotes, Prepare, Promise, Vote, VotesPage, WireMessage
 from redpaxos.paxos.storage.records import KnownChosen, PeerStore, Promised, Record, Truncated, Voted
@@ -126,6 +126,14 @@ def test_a_large_state_comes_in_pages_and_nothing_is_left_out() -> None:
     assert all(store_reader.votes(group, 0, 0, 1) for group in DECREES)
     assert store_reader.acceptor_state("decree:none").promised == HIGH
     assert store_reader.acceptor_state(LOG).chosen_through == 0, "no member said so"
+
+
+def test_a_transfer_of_many_bytes_stops_pausing() -> None:
+    newcomer = transfer(empty_store("a4"))
+    newcomer.handle("a4", Begin())
+    page = StatePage(AskState("", 0), AskState(LOG, 1), (), (GroupVote(LOG, 0, LOW, bytes(3_000_000)),))
+    assert started(newcomer.handle("a1", page))[NEXT_STATE].after_seconds == 0
+    assert newcomer.received_bytes == 3_000_000
 
 
 def test_the_pauses_get_shorter_in_a_long_transfer(monkeypatch: pytest.MonkeyPatch) -> None:
