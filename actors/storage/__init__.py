@@ -9,6 +9,8 @@ Components
     opening         checks a store before it is used
     membership      records the members in a node's stores before it starts
     database        writes records to SQLite, and reads rows
+    bulk            inserts many small rows with few statements
+    space           returns a database's free pages to the file system
     schema          one table per record type, and a checksum in every row
     totals          the sum of each table's checksums, which reveals a stale page
     checks          checks rows when the store is opened, when they are read, and in the background

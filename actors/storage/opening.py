@@ -24,6 +24,7 @@ from redpaxos.actors.storage.files import HeldFiles, create_directory, move_dura
 from redpaxos.actors.storage.guard import Guard
 from redpaxos.actors.storage.id_loading import load_ids
 from redpaxos.actors.storage.journal import create_journal, read_journal
+from redpaxos.actors.storage.space import ENABLE_SHRINKING
 from redpaxos.paxos.errors import Diagnosis, Remedy
 from redpaxos.paxos.storage.formats import KNOWN_RELEASES, RELEASE, release_of_store, store_format
 from redpaxos.paxos.storage.records import Record
@@ -105,9 +106,9 @@ def open_database(
             if before is None or before.ids is not database.ids:
                 load_ids(database)
             _convert(database, journal_bytes)
-            # A file shrinks only when a process first opens it, not on a restart within the process.
+            # A restart within the process must be quick.
             if before is None:
-                database.shrink()
+                database.shrink_if_mostly_free()
             guard.write(owner.store_id, write_count)
             guard.sync()
             held = [path, _log_of(path), beside(path, "-guard")]
@@ -286,6 +287,7 @@ def _build(path: Path, owner: Owner, page_bytes: int) -> None:
             "PRAGMA locking_mode = EXCLUSIVE",
             "PRAGMA synchronous = OFF",
             f"PRAGMA page_size = {page_bytes}",
+            ENABLE_SHRINKING,
             "PRAGMA journal_mode = WAL",
             "BEGIN",
             f"PRAGMA application_id = {schema.APPLICATION_ID}",

@@ -5,8 +5,9 @@ connection has one user at a time: the store's owner reads only after finish(), 
 """
 
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from functools import partial
 
 from redpaxos.actors.storage.database import Database
 from redpaxos.actors.storage.worker import Worker
@@ -32,7 +33,13 @@ class WriteBehind:
 
     def begin(self, records: Sequence[Record], number: int, *, sync: bool) -> None:
         """Start moving these records. When the move is done, the database has all writes up to `number`."""
-        self._in_flight.append((self._thread.submit(self._move, records, number, sync), number if sync else 0))
+        move = partial(self._move, records, number, sync)
+        self._in_flight.append((self._thread.submit(self._run, move), number if sync else 0))
+
+    def begin_shrinking(self, kept_bytes: int) -> None:
+        """Start a step that shrinks the database. The other methods treat it as a move."""
+        step = partial(self._database.shrink_step, kept_bytes)
+        self._in_flight.append((self._thread.submit(self._run, step), 0))
 
     @property
     def is_busy(self) -> bool:
@@ -63,11 +70,14 @@ class WriteBehind:
         self._thread.shutdown()
 
     def _move(self, records: Sequence[Record], number: int, sync: bool) -> None:
-        """Commit the records on the worker thread. After a failed move, do nothing, because it would leave a gap."""
+        self._database.commit(records, self._database.owner._replace(write_count=number), sync=sync)
+
+    def _run(self, work: Callable[[], None]) -> None:
+        """Change the database on the worker thread. After a failure, do nothing, because that would leave a gap."""
         if self._error is not None:
             return
         try:
-            self._database.commit(records, self._database.owner._replace(write_count=number), sync=sync)
+            work()
         except BaseException as error:
             # After any exception the database lacks these writes, so durable() raises it from now on.
             self._error = error

@@ -100,11 +100,13 @@ def test_files_are_few_and_private_and_opening_reads_only_the_ids_that_they_lack
     assert_has(again, range(70))
 
 
-def test_a_restart_in_the_process_finds_all_ids(log, path, store_kind):
+def test_a_restart_in_the_process_finds_all_ids_without_checking_the_rows_again(log, path, store_kind):
     for end in (1, 5, 9):
         fill(log, range(log.learned_end(LOG)[0], end))
         log.close()
-        log = ON_DISK[store_kind](path, cluster="demo", node="n1", before=log.checked)
+        with patch("redpaxos.actors.storage.checks.Checks.scan") as scan:
+            log = ON_DISK[store_kind](path, cluster="demo", node="n1", before=log.checked)
+        assert (scan.call_count, check_all(log)) == (0, [])
         assert_has(log, range(end))
     log.close()
 
