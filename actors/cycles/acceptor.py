@@ -17,6 +17,7 @@ from redpaxos.paxos.errors import RESET_ADVICE
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.membership.admission import admission_of
 from redpaxos.paxos.membership.peers import PeerStoreMismatchError
+from redpaxos.paxos.membership.state_transfer import StateTransfer
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.records import Record
 
@@ -138,6 +139,8 @@ class AcceptorCycle(Cycle):
         }
         if self._admission.awaits_foreign_cluster:
             admission["awaits_other_cluster"] = True
+        if isinstance(self._admission, StateTransfer):
+            admission["received_vote_bytes"] = self._admission.received_bytes
         relies_on_replicas = acceptor.votes.truncated_end > 0 and not self._has_replica
         return (
             super().report()

@@ -3,6 +3,7 @@
 report      a node's typed status report, parsed from its actors' responses
 status      the fields of `status -o json`
 health      the health of the cluster and of each node, and early warnings
+progress    how far a node has come with copying data, and with freeing disk space
 quota       the cluster's quota usage, and the related warnings
 replicas    warns when too few nodes hold the data whose votes the acceptors have deleted
 settings    compares the settings that should be equal on all nodes

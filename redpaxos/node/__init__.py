@@ -12,6 +12,7 @@ incarnation  creates and wires the actors and timers of one run
 vitals       the host metrics in an actor's report: disk, memory, syncs, clock
 memory_limit  the memory that the node's cgroups allow, and how much of it is in use
 monitor      watches one node: logs its warnings, and knows whether it is ready
+progress_log  logs the progress and the end of long work
 metrics      converts reports to Prometheus metrics
 server       serves metrics, probes and the page over HTTP
 page/        the status page

@@ -13,6 +13,7 @@ from redpaxos.admin.overview import Observer
 from redpaxos.admin.report import RawReport
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, RedpaxosError
+from redpaxos.node.progress_log import ProgressLog
 from redpaxos.support.threads import make_thread
 
 _log = logging.getLogger("redpaxos")
@@ -86,6 +87,7 @@ class Monitor:
         # The kinds of warning that were logged and have not ended. Each is logged once, and again when it ends.
         self._logged_kinds: set[str] = set()
         self._without_acceptor = ""  # The last finding about members without an acceptor, which is logged once.
+        self._progress_log = ProgressLog()
         self._stopped = threading.Event()
         self._thread = make_thread("redpaxos-monitor", self._watch)
 
@@ -133,10 +135,11 @@ class Monitor:
             self._lock.release()
 
     def log_warnings(self) -> None:
-        """Log each warning when it begins, and when it ends."""
+        """Log each warning when it begins and when it ends, and the progress of long work."""
         health = self.health()
         if not health.reports:
             return  # The node is starting, which does not show that a warning has ended.
+        self._progress_log.note(health.reports[0])
         texts = {warning.kind: warning.text for warning in self.early_warnings(health)}
         # This warning persists, and its text grows with each further attribute.
         if texts.get("class_change_unstored", self._unstored_text) != self._unstored_text:

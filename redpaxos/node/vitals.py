@@ -83,6 +83,8 @@ class Vitals:
                     with contextlib.suppress(FileNotFoundError):  # Temporary files and id files come and go.
                         sizes[file.name.removeprefix(path.name)] = file.stat().st_size
                 found |= {"store_bytes": sum(sizes.values()), "snapshot_bytes": sizes.get("-snapshot", 0)}
+                if draft_bytes := sizes.get("-snapshot-new"):
+                    found["snapshot_draft_bytes"] = draft_bytes
         return found
 
 

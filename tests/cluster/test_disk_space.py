@@ -10,6 +10,7 @@ from redpaxos import ConflictError
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
+from redpaxos.admin.health import Health
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster
 from tests.helpers.cluster import Cluster, eventually
@@ -71,6 +72,29 @@ def test_the_recovery_from_a_full_disk_shrinks_the_file(single, batch_count):
         trim(client)
         assert bytes_after_restart(single, client) < VALUES_BYTES / 10
         assert append(client, 7, batch_count)[0].revision == 7 * batch_count + 1
+
+
+def test_a_partial_trim_shows_its_progress_and_shrinks_a_file_that_release_9_can_still_use(single, releases):
+    def notes():
+        health = Health(client.status(timeout=30))
+        return list(health.load_notes()) if health.leader else None
+
+    # With this pause, the deletion does not begin.
+    single.configure(max_cluster_version=9, snapshot_pause_seconds=3600)
+    single.start()
+    with single.client() as client:
+        for _ in range(80):
+            client.stream("documents").append(*[VALUE] * 50, timeout=60)
+        client.trim(1811, timeout=60)
+        eventually(lambda: notes() == ["n1 deletes trimmed entries: 1,810 left"])
+        assert single.terminate("n1") == 0
+        full_bytes = log_bytes(single)
+        single.configure(**SHORT_LOG, max_cluster_version=9, snapshot_pause_seconds=0.01)
+        single.start()
+        eventually(lambda: log_bytes(single) < full_bytes - VALUES_BYTES and notes() == [], deadline_seconds=120)
+        bytes_after_restart(single, client, releases[9])
+        append(client, 0)
+        assert [entry.value for entry in client.log(1811) if entry.stream] == [VALUE] * 2191
 
 
 def test_a_file_that_release_8_has_trimmed_shrinks_after_the_upgrade(single, releases):

@@ -14,6 +14,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from redpaxos.admin.progress import copying
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import CHECK_NAME_AND_SECRET, NotDoneError, RejectedError, UndecidedError
@@ -136,7 +137,7 @@ def _state(report: Report, members: Membership) -> str:
     if (report.membership.number, report.members) != (members.number, members.members):
         return "counts other members"
     if report.awaits_admission:
-        return "reads the votes of the others" if members.number else "waits for the first start"
+        return copying(report) if members.number else "waits for the first start"
     if report.refreshing:
         return "refreshes its votes"
     return "leads" if report.leads else "votes"

@@ -73,7 +73,7 @@ def add(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: float
     """Add nodes to the cluster.
 
     First start each node on an empty data directory with `redpaxos node run --waits`. Adds the nodes one at a time, and
-    prints the new membership once they vote.
+    prints the new membership once they vote. If the last one is still copying at the timeout, prints its progress.
     """
     _execute_change(lambda command: command.add(names), names, cluster, timeout, force=force, as_json=as_json)
 
@@ -99,7 +99,8 @@ def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_j
     """Replace a member whose disk is permanently lost.
 
     First start the node NEW on an empty data directory with `redpaxos node run --waits`. Omit NEW if it has the same
-    name as OLD. Prints the new membership once NEW votes.
+    name as OLD. Prints the new membership once NEW votes. If NEW is still copying at the timeout, prints its progress;
+    the copy continues, and `redpaxos member list` follows it.
     """
     successor = new or old
     names = (old, successor)
