@@ -17,6 +17,7 @@ Folders
     scrub/         checks a store in the background, and repairs damaged rows
     messages/      the messages between nodes, and between the roles of one actor
     published/     requests and announcements as JSON, for redis-cli and any language
+    slots/         the value of a slot: its encoding, its stored forms and its entries
     storage/       the records that roles persist, and how roles read them back
     machines/      replicated state machines: the interface, and the key-value store
 
@@ -28,9 +29,6 @@ Shared definitions
     groups         the log, and one group for each decree
     values         commands and operations, the batch in a slot, the entries of the log
     notes          the versions and times that executing a slot assigns
-    batch          encodes many commands as the value of one slot
-    whole_slot     decodes some entries of a slot in memory
-    tombstones     the compact form of a trimmed slot
     members        which nodes vote, and how one of them is replaced
     effects        a role's only output: records to write, messages to send, timers to set
     prefixes       the common prefix of keys

@@ -12,7 +12,6 @@ Roles that only observe the log receive the last slot later. Until then, `RoleGr
 """
 
 from redpaxos.paxos.ballot import END_SLOT, ZERO
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.log_proposer import LogProposer
@@ -27,6 +26,7 @@ from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.restore_gate import RestoreGate
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import SLOW_VALUE_BYTES
 
 # In Python 3.11, looking up an enum member costs a function call.

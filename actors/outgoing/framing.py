@@ -3,7 +3,6 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
-from redpaxos.paxos.batch import in_pages
 from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.log import SelectedPage, SlotsPage
 from redpaxos.paxos.messages.reads import Answer
@@ -19,6 +18,7 @@ from redpaxos.paxos.messages.wire import (
     Results,
     VotesPage,
 )
+from redpaxos.paxos.slots.batch import in_pages
 
 # The approximate overhead of a message, or of one part of a large message.
 SMALL_BYTES = 64

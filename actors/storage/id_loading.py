@@ -20,9 +20,9 @@ from redpaxos.actors.storage.schema import Row
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.notes import decode_notes
 from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE, STREAM_RELEASE, TRIM_RELEASE
+from redpaxos.paxos.slots.tombstones import is_compacted, revisions_in
 from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.records import Horizon
-from redpaxos.paxos.tombstones import is_compacted, revisions_in
 
 # The number of `executed` rows to load at a time.
 _BATCH_COUNT = 256

@@ -14,8 +14,8 @@ from msgspec import MsgspecError, Raw, Struct
 from msgspec.msgpack import Decoder
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import decode_lazily
 from redpaxos.paxos.notes import NO_NOTES, Notes, Run
+from redpaxos.paxos.slots.entries import decode_lazily
 from redpaxos.paxos.values import Action, Append, Entry
 
 # A block has at most this size, unless it is a single item.

@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from typing import Any, NamedTuple, Self, assert_never
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import decree_name
 from redpaxos.paxos.messages import wire
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.values import LogCommand
 
 WirePaxos = wire.Prepare | wire.Promise | wire.Accept | wire.Accepted | wire.Nack | wire.Decided

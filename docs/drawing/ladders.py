@@ -10,7 +10,6 @@ from pathlib import Path
 
 from docs.drawing.ladder_scene import ACCEPTOR_NAMES, Scene
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.catch_up import CATCH_UP
 from redpaxos.paxos.effects import EVERYONE, PROPOSERS
 from redpaxos.paxos.election.candidate import ELECTION
@@ -39,6 +38,7 @@ from redpaxos.paxos.messages.wire import (
     TransferLeadership,
 )
 from redpaxos.paxos.requests.commands import SWEEP
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command, OpenSession, Operations
 
 ROOT = Path(__file__).resolve().parents[2]

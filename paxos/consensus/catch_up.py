@@ -14,7 +14,6 @@ from typing import assert_never, get_args
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import is_reduced, learned_page, numbering_of
 from redpaxos.paxos.consensus.learner import Learner, VotingMessage
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, StartTimer, sending, sending_local
@@ -34,10 +33,12 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.releases import RESTORE_GATE_RELEASE
 from redpaxos.paxos.settings import page_pause
+from redpaxos.paxos.slots.forms import is_reduced
+from redpaxos.paxos.slots.reading import learned_page, numbering_of
+from redpaxos.paxos.slots.tombstones import is_compacted
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.storage.truncated_slots import assign_slots, find_truncated_slots
-from redpaxos.paxos.tombstones import is_compacted
 
 LearnerMessage = (
     VotingMessage | VotesPage | AskChosen | ChosenPage | Heartbeat | ProbeReply | SnapshotPage | Expired | Forget

@@ -10,7 +10,6 @@ The acceptors of a forgotten decree promise the ballot FORGOTTEN, and so reject 
 from typing import get_args
 
 from redpaxos.paxos.ballot import FORGOTTEN, ZERO, Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
 from redpaxos.paxos.consensus.proposal_queue import DecreeProposals
 from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
@@ -32,6 +31,7 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.wire import Promise
 from redpaxos.paxos.settings import Settings, batch_limit
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import RoundUsed
 

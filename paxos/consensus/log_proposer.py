@@ -7,7 +7,6 @@ a window of slots in flight, and stamps each batch with the log's clock. Lamport
 from typing import cast, get_args
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
 from redpaxos.paxos.consensus.majority_clock import MajorityClock
 from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
@@ -33,6 +32,7 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.wire import Accept
 from redpaxos.paxos.settings import batch_limit
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import LogCommand
 

@@ -8,12 +8,12 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
-from redpaxos.paxos.batch import encode_batch, in_pages
 from redpaxos.paxos.effects import ACCEPTORS, Effects, Send, Timer
 from redpaxos.paxos.messages.local import Proposed
 from redpaxos.paxos.messages.wire import Accept, Prepare, Promise, Vote
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch, in_pages
 
 # The limits for one resend. At least one slot is always resent.
 _RESEND_SLOTS = 16

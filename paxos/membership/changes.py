@@ -5,12 +5,12 @@ members of each membership decide the next one. A node that learns a decision re
 informs the other nodes.
 """
 
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import Effects, sending_local
 from redpaxos.paxos.groups import FOUNDING, members_group, members_number
 from redpaxos.paxos.members import Membership, decode_members, successor
 from redpaxos.paxos.messages.local import Executed, MembersDecided
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.cluster_id import founded_release
 from redpaxos.paxos.storage.formats import require_known
 from redpaxos.paxos.storage.reader import StoreReader

@@ -15,7 +15,6 @@ that cannot bootstrap one, such as a node without an acceptor, adopts the first 
 may therefore have a wrong id, so an ordinary frame from a log store proves nothing.
 """
 
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, Send
 from redpaxos.paxos.groups import FOUNDING
@@ -24,6 +23,7 @@ from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.membership import RegisterStore, StoreRegistered
 from redpaxos.paxos.messages.wire import AskReport, Decided
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import Command
 

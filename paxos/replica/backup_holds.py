@@ -10,8 +10,9 @@ Completeness therefore never rests on the pause: is_intact() checks each page th
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from redpaxos.paxos.batch import entries_of, trimmed_value
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.slots.entries import entries_of
+from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Entry

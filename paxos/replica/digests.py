@@ -15,13 +15,13 @@ import zlib
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping
 
-from redpaxos.paxos.batch import chosen_checksum
 from redpaxos.paxos.errors import LogDiffersError, NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.machines.class_port import OLD_STATE_ADVICE, ClassMachine
 from redpaxos.paxos.machines.port import Machine
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.releases import CHECKSUM_RELEASE
 from redpaxos.paxos.replica.sessions import Sessions, raised_in
+from redpaxos.paxos.slots.forms import chosen_checksum
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Batch, MajorityDigest, Upgrade
 

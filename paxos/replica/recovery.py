@@ -16,7 +16,6 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import decode_batch, encode_batch, entries_from
 from redpaxos.paxos.context import Machines
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.errors import MachineError
@@ -26,6 +25,8 @@ from redpaxos.paxos.messages.backups import SavedVote
 from redpaxos.paxos.messages.local import Chosen, Executed
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.slots.batch import decode_batch, encode_batch
+from redpaxos.paxos.slots.reading import entries_from
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.values import Batch, Entry, MajorityDigest

@@ -10,8 +10,9 @@ The reducer passes over the log once, and the store records how far it has come.
 slots that were already trimmed when the node started, because release 8 left their pages almost empty.
 """
 
-from redpaxos.paxos.batch import learned_page, reduced
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.slots.reading import learned_page
+from redpaxos.paxos.slots.rewriting import reduced
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon, Purged, Record, ReducedThrough
 

@@ -6,8 +6,8 @@ flight by then, and a new leader may recover one from an old vote. So the replic
 They skip all commands of a slot or none, because a store does not record which commands added no entry.
 """
 
-from redpaxos.paxos.batch import commands_in
 from redpaxos.paxos.releases import RESTORE_GATE_RELEASE
+from redpaxos.paxos.slots.batch import commands_in
 from redpaxos.paxos.values import Append, Batch, LogCommand
 
 # Each resumed restore is a new client, and only the latest ones can still be running.

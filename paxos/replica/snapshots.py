@@ -7,12 +7,12 @@ executing. A restart therefore replays only the log after the snapshot, and the 
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer
 from redpaxos.paxos.errors import InvariantViolation, MissingMachineError, NoMajorityDigestError, RestoreFailedError
 from redpaxos.paxos.releases import MISSING_MACHINE_RELEASE
 from redpaxos.paxos.replica.executor import Executor, skipped_machines
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.storage.snapshot import (

@@ -11,8 +11,8 @@ from itertools import count, repeat
 
 from msgspec import Struct
 
-from redpaxos.paxos.batch import action_size, action_sizes
 from redpaxos.paxos.requests.waiting_commands import Duplicate
+from redpaxos.paxos.slots.batch import action_size, action_sizes
 from redpaxos.paxos.values import Command, LogCommand
 
 SWEEPS_PER_TIMEOUT = 4

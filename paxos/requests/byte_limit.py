@@ -6,8 +6,9 @@ Entry sizes are summed in *buckets* of consecutive entries, to avoid keeping a s
 from collections import deque
 from collections.abc import Iterable
 
-from redpaxos.paxos.batch import entries_of, learned_page
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.slots.entries import entries_of
+from redpaxos.paxos.slots.reading import learned_page
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import Entry
 

@@ -13,7 +13,6 @@ requests.
 from typing import Protocol
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.decree_proposer import BACK_OFF, retry_seconds
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import NodeContext
@@ -25,6 +24,7 @@ from redpaxos.paxos.published.announcements import chosen
 from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.requests.decrees import REQUEST_TIMEOUT, DecreeBudget, request_bytes
 from redpaxos.paxos.role_group import Role, RoleGroup
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Learned, RoundUsed
 from redpaxos.paxos.values import Entry, value_digest
 

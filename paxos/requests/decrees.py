@@ -18,7 +18,6 @@ from typing import assert_never, get_args
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import FORGOTTEN, ZERO
-from redpaxos.paxos.batch import decode_batch, entry_at
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import decides_members, decree_group, decree_name
@@ -48,6 +47,8 @@ from redpaxos.paxos.messages.wire import (
 from redpaxos.paxos.published.announcements import as_replies, chosen, rejection, repetition, with_replies
 from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.paxos.slots.reading import entry_at
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Action, Command, Entry, value_digest

@@ -11,16 +11,16 @@ a match.
 from bisect import bisect_left
 from collections.abc import Iterator, Sequence
 
-from redpaxos.paxos.batch import entries_of
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.consumers import shard_of
 from redpaxos.paxos.messages.log import SelectedPage, Selection
 from redpaxos.paxos.notes import Run, decode_notes
+from redpaxos.paxos.slots.entries import entries_of
+from redpaxos.paxos.slots.whole_slot import WholeSlot
 from redpaxos.paxos.storage.reader import SlotView, StoreReader
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Entry
-from redpaxos.paxos.whole_slot import WholeSlot
 
 # The number of entries in a page without a `limit`.
 _PAGE_ENTRY_COUNT = 1000

@@ -15,17 +15,18 @@ deleted instead: its request makes the replicas report their snapshots again, wh
 import zlib
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import chosen_checksum, decode_batch, is_reduced
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import Diagnosis, Remedy, UnrepairableError
 from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
 from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, VoteCopy
 from redpaxos.paxos.releases import STORE_CHECK_RELEASE
+from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.paxos.slots.forms import chosen_checksum, is_reduced
+from redpaxos.paxos.slots.tombstones import is_compacted, is_stub
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon, Record, Removed, Repaired, Truncated, Voted
-from redpaxos.paxos.tombstones import is_compacted, is_stub
 
 REPAIR = "repair"
 """The name of the timer that ends an attempt."""

@@ -29,8 +29,8 @@ from redpaxos.cli.entry_lines import EntryLine
 from redpaxos.cli.exit_codes import say
 from redpaxos.cli.imports import Totals
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.batch import trimmed_values
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind
+from redpaxos.paxos.slots.placeholders import trimmed_values
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry, Part
 from redpaxos.rpc.chains import submit_chain
 from redpaxos.rpc.commands import is_same_json

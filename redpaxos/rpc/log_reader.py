@@ -19,12 +19,12 @@ from msgspec import Struct
 
 from redpaxos.errors import AddressError, NotDoneError, OtherClusterError, RejectedError, TrimmedError
 from redpaxos.paxos.ballot import END_SLOT
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.log import ChosenSlot, LogStart, ReadSlots, SlotsPage
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.notes import decode_notes
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.cluster_id import EMPTY_ID_WARNING, checked_cluster_id
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.paxos.values import (

@@ -26,7 +26,7 @@ from msgspec.structs import replace
 from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, ConflictError, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.batch import NO_DIGEST, trimmed_value, trimmed_values
+from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry, Part
 from redpaxos.rpc.commands import feature_of, is_same_json, to_decision
 from redpaxos.rpc.connection import PAUSE_SECONDS

@@ -26,7 +26,6 @@ from msgspec import Struct
 
 from redpaxos.errors import ConflictError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.ballot import END_SLOT
-from redpaxos.paxos.batch import NO_DIGEST, trimmed_value
 from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
@@ -47,6 +46,7 @@ from redpaxos.paxos.messages.log import LogStart
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.releases import APPEND_RELEASE, RECORD_RELEASE
 from redpaxos.paxos.settings import CALL_SETTINGS, Settings
+from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value
 from redpaxos.paxos.values import Append, Entry
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.engine import Engine

@@ -15,7 +15,6 @@ from msgspec.structs import replace
 from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels, check_name
 from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import commands_in, decode_batch
 from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, EVERYONE, LEARNERS, THRIFTY_SUFFIX
 from redpaxos.paxos.errors import ConfigurationError, InvariantViolation, MalformedError
 from redpaxos.paxos.messages.codec import AskOriginal, Codec, Envelope, GroupMessage, Repeat, Secret
@@ -23,6 +22,7 @@ from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.repeats import FrameReader
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise
 from redpaxos.paxos.releases import HAND_OVER_RELEASE
+from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.values import Append, LogCommand
 from redpaxos.support.extras import with_extras
 from redpaxos.support.text import printable, shortened

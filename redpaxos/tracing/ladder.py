@@ -13,7 +13,6 @@ from typing import assert_never
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.effects import CLIENT_PREFIX
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.messages.local import Message, Propose
@@ -37,6 +36,7 @@ from redpaxos.paxos.messages.wire import (
     Vote,
     VotesPage,
 )
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.values import (
     Action,
     Append,

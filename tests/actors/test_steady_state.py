@@ -12,7 +12,6 @@ from redpaxos.actors.incoming.mailbox import Failure, Mailbox
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.messages.rollback_detection import Marks
@@ -28,6 +27,7 @@ from redpaxos.paxos.messages.wire import (
     Submit,
 )
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.values import Command
 from tests.actors.stage import CHANNELS, Stage

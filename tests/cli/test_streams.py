@@ -12,7 +12,7 @@ from redpaxos.cli import cli
 from redpaxos.cli.commands import log
 from redpaxos.cli.options import Cluster
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Append, Part
 from redpaxos.testing import LocalCluster
 from redpaxos.tracing.ladder import describe_value

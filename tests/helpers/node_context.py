@@ -5,11 +5,11 @@ from typing import Protocol
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.context import CycleTime, NodeContext
 from redpaxos.paxos.effects import Effects, StartTimer
 from redpaxos.paxos.members import Membership, first_members
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command
 
 MEMBERS = ("a1", "a2", "a3")

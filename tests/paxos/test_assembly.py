@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.assembly import assemble_acceptor, assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
-from redpaxos.paxos.batch import decode_batch, encode_batch
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.effects import Effects, Send
 from redpaxos.paxos.election.responder import ElectionResponder
@@ -59,6 +58,7 @@ from redpaxos.paxos.requests.decrees import DecreeLister
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.scrub.chosen_mark import ChosenMark
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import decode_batch, encode_batch
 from redpaxos.paxos.storage.records import Learned, Promised, RoundUsed
 from redpaxos.paxos.values import OpenSession, Operations
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch, context, empty_store, end_cycle

@@ -3,7 +3,6 @@
 import pytest
 
 from redpaxos.paxos.assembly import assemble_proposer
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import NOTHING, Effects, sending, sending_local
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.hooks import Flushing, Observing, ObservingEntries
@@ -13,6 +12,7 @@ from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import AskReport, Decided
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Learned, RoundUsed, may_wait
 from redpaxos.paxos.values import Entry, OpenSession, Operations
 from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context, empty_store

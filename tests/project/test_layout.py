@@ -50,7 +50,11 @@ PLANTED_IMPORTS = (
     ("paxos.messages.planted", "redpaxos.paxos.consensus", "paxos"),
     ("paxos.consensus.planted", "redpaxos.paxos.requests", "paxos"),
     ("paxos.election.planted", "redpaxos.paxos.requests", "paxos"),
-    ("paxos.storage.planted", "redpaxos.paxos.batch", "paxos"),
+    ("paxos.storage.planted", "redpaxos.paxos.slots.batch", "paxos"),
+    *(
+        (f"{part}.rewriter", "redpaxos.paxos.slots.rewriting", "rewriting")
+        for part in ("paxos.scrub", "actors.storage")
+    ),
     *(("paxos.impure", module, "pure") for module in IMPURE),
     ("classes.impure", "threading", "pure"),
     *((f"{part}.class_user", "redpaxos.classes", "core") for part in PARTS),

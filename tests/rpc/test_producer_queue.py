@@ -7,9 +7,9 @@ import pytest
 
 from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import trimmed_value, trimmed_values
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend
 from redpaxos.paxos.releases import APPEND_RELEASE
+from redpaxos.paxos.slots.placeholders import trimmed_value, trimmed_values
 from redpaxos.paxos.values import Entry
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.producer_queue import ProducerQueue

@@ -11,8 +11,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import is_reduced
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.slots.forms import is_reduced
 from redpaxos.paxos.storage.records import Learned, Purged, Record, Repaired, Truncated
 from redpaxos.simulation.runs.simulation import Result, Simulation
 from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED

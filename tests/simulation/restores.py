@@ -21,12 +21,13 @@ from msgspec.structs import replace
 from redpaxos.admin.backup import file, restore
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
-from redpaxos.paxos.batch import commands_in, decode_batch, trimmed_value
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.messages.backups import LoadLog
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.wire import Accept, Call, SubmitAppend
+from redpaxos.paxos.slots.batch import commands_in, decode_batch
+from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Command
 from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER

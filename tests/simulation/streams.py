@@ -15,7 +15,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import decode_batch
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.fault_kinds import JOINED, REPLACED, RETIRED, ROW_REPAIRED, WALL_CLOCK_SET
 from redpaxos.simulation.scenarios.plan import Plan

@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.messages.wire import Accept, Outcome, OutcomeKind, SubmitAppend
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Append, Command, Entry
 from redpaxos.tracing.ladder import describe
 

@@ -3,9 +3,9 @@
 from redpaxos.channels.names import Channels
 from redpaxos.cli.trace_printer import IdFilter
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Nack
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Append, Command
 from redpaxos.tracing.decoder import EventDecoder
 

@@ -32,7 +32,6 @@ from redpaxos.admin.backup.state import State, damage_advice, merged_decrees
 from redpaxos.classes.wrapping import as_machine, wrapping_classes
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.context import Machines, NodeContext
 from redpaxos.paxos.errors import PaxosError
 from redpaxos.paxos.groups import LOG, decree_group, decree_name
@@ -48,6 +47,7 @@ from redpaxos.paxos.replica.recovery import execute_as_chosen, free_leftovers, h
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.paxos.scrub.descriptions import describe_damage
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.records import Learned, Voted

@@ -13,7 +13,7 @@ from operator import attrgetter
 from msgspec.structs import replace
 
 from redpaxos.admin.backup.file import Backup, EntryRecord, StreamRecord
-from redpaxos.paxos.batch import NO_DIGEST, trimmed_value, trimmed_values
+from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command, LogCommand, Part
 
 PLACEHOLDER = NO_DIGEST.decode()

@@ -12,8 +12,8 @@ import msgspec
 from msgspec.structs import replace
 
 from redpaxos.errors import NotDoneError
-from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.messages.backups import BackupPage
+from redpaxos.paxos.slots.placeholders import trimmed_value
 
 ReadPage = Callable[[int], BackupPage]
 """Returns the page of the log from a revision on."""

@@ -13,11 +13,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import NO_DIGEST, commands_in, decode_batch, is_reduced, trimmed_value, trimmed_values
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
+from redpaxos.paxos.slots.batch import commands_in, decode_batch
+from redpaxos.paxos.slots.forms import is_reduced
+from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
+from redpaxos.paxos.slots.tombstones import is_compacted
 from redpaxos.paxos.storage.records import Voted
-from redpaxos.paxos.tombstones import is_compacted
 from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand, Part, Trim
 from redpaxos.simulation.checkers.reduced_slots import is_reduced_form
 from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, ReferenceReplica

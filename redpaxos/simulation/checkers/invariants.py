@@ -50,11 +50,11 @@ from msgspec import Struct
 
 from redpaxos.actors.storage.base import Storage
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.groups import FOUNDING, LOG, is_decree
 from redpaxos.paxos.members import decode_members
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.cluster_id import founded_release
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import (

@@ -20,7 +20,6 @@ import msgspec
 from msgspec.structs import replace
 
 from redpaxos.classes.stored import StoredClass
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.machines.kv.messages import (
     KEY_VALUE,
     Add,
@@ -50,6 +49,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.wire import OutcomeKind
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.recorded_request import Inconsistency, RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import Machines, ReferenceReplica

@@ -5,7 +5,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import commands_in, decode_batch
+from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.values import Entry, LogCommand, Trim
 
 

@@ -5,9 +5,9 @@ It may discard the notes of a trimmed entry, unless that entry is the last of it
 """
 
 from redpaxos.actors.storage.base import Storage
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.notes import decode_notes
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.simulation.checkers.facts import Group
 
 STREAMS = "streams"

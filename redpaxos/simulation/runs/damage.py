@@ -13,10 +13,10 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from redpaxos.actors.storage.base import StorageError
-from redpaxos.paxos.batch import is_reduced
 from redpaxos.paxos.errors import DamagedStateError, UnrepairableError
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.slots.forms import is_reduced
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.simulation.checkers.facts import Fail
 from redpaxos.simulation.scenarios.fault_kinds import KEY_FLIPPED, KEY_FOUND, PAGE_LOST, ROW_FLIPPED, STOPPED_BY_DAMAGE

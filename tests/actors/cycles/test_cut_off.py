@@ -3,8 +3,8 @@
 from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.channels.names import LEARNER_SUFFIX
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.messages.wire import AskChosen, ChosenPage, Probe, ProbeReply
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command
 from tests.actors.stage import CHANNELS, Stage
 

@@ -11,13 +11,13 @@ from redpaxos.actors.storage.base import StoreMismatchError
 from redpaxos.actors.storage.membership import ReplacedMemberError, check_members, joined_membership, latest_members
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG, members_group
 from redpaxos.paxos.members import Membership, encode_members, first_members
 from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage, StoreMismatch
 from redpaxos.paxos.messages.wire import Accept, Decided, Heartbeat, Nack, Prepare, Promise, Query, Vote, WireMessage
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.formats import recorded_release
 from redpaxos.paxos.storage.records import Learned, PeerStore
 from redpaxos.paxos.values import Command

@@ -11,7 +11,6 @@ from redpaxos.actors.storage.base import StoreMismatchError
 from redpaxos.actors.storage.membership import check_peer_stores
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.peers import PeerStoreMismatchError, StoreBehindError
@@ -30,6 +29,7 @@ from redpaxos.paxos.messages.wire import (
     WireMessage,
 )
 from redpaxos.paxos.quorum import majority
+from redpaxos.paxos.slots.batch import encode_batch
 from tests.actors.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage
 
 BALLOT = Ballot(1, "n2")

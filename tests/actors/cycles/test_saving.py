@@ -5,13 +5,13 @@ import pytest
 from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import DamagedStateError, LogDiffersError, NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.wire import Decided, Heartbeat
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Learned, Truncated
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession

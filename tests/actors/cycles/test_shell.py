@@ -8,7 +8,6 @@ from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.incoming.rejections import Rejections
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.membership.facts import ADMITTED
@@ -32,6 +31,7 @@ from redpaxos.paxos.messages.wire import (
     Vote,
     VotesPage,
 )
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Learned, Promised, Voted
 from redpaxos.paxos.values import SLOW_VALUE_BYTES, Command, value_digest
 from redpaxos.transport.base import TransportError

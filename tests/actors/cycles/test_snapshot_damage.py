@@ -7,9 +7,9 @@ import pytest
 from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.actors.storage.snapshot_file import DiskSnapshotFile
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Learned, Truncated
 from redpaxos.paxos.values import OpenSession
 from tests.actors.stage import JournalStorage, Stage

@@ -7,9 +7,9 @@ import pytest
 from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.published.queue import JsonQueue
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.messages.wire import Accept, FindLeader, Heartbeat, LeaderInfo
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import decode_batch
 from tests.actors.leading_stage import leading
 from tests.actors.stage import CHANNELS, Stage
 

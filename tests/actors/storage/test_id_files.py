@@ -22,9 +22,9 @@ from redpaxos.actors.storage.id_file import Coverage, IdFile, IdFileDamagedError
 from redpaxos.actors.storage.id_table import IdTable
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE
+from redpaxos.paxos.slots.tombstones import CompactedSlot, Tombstone, encode_compacted
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, KnownChosen, Purged, Removed, Repaired, Truncated
-from redpaxos.paxos.tombstones import CompactedSlot, Tombstone, encode_compacted
 from tests.actors.storage.file_faults import flip, killed
 from tests.actors.storage.kinds import ON_DISK
 from tests.actors.storage.samples import ballot, check_all, learned

@@ -11,10 +11,11 @@ import pytest
 from redpaxos.actors.storage.base import StorageError
 from redpaxos.actors.storage.database import Database
 from redpaxos.actors.storage.id_index import IdIndex
-from redpaxos.paxos.batch import encode_batch, entry_at
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.releases import SLOT_IDS_RELEASE
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.slots.reading import entry_at
 from redpaxos.paxos.storage.formats import Releases
 from redpaxos.paxos.storage.records import Horizon, Purged, Removed
 from redpaxos.paxos.values import Command

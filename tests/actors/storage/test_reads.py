@@ -12,11 +12,13 @@ from redpaxos.actors.storage import database
 from redpaxos.actors.storage.base import StoreDamagedError
 from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.pieces import Pieces
-from redpaxos.paxos.batch import compacted, encode_batch, entries_from, without_values
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.notes import Run, encode_notes
 from redpaxos.paxos.requests.selections import PageReader
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.slots.reading import entries_from
+from redpaxos.paxos.slots.rewriting import compacted, without_values
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.formats import RELEASE, Releases
 from redpaxos.paxos.storage.records import Horizon, Learned, Purged, Removed, Repaired, Truncated

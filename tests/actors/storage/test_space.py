@@ -9,9 +9,9 @@ from redpaxos.actors.storage import database
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.notes import Run, encode_notes
+from redpaxos.paxos.slots.tombstones import CompactedSlot, Tombstone, encode_compacted
 from redpaxos.paxos.storage.formats import RELEASE, Releases
 from redpaxos.paxos.storage.records import Learned, Purged, ReducedThrough, Removed
-from redpaxos.paxos.tombstones import CompactedSlot, Tombstone, encode_compacted
 from tests.helpers.node_context import FIRST
 
 SLOTS = range(600)

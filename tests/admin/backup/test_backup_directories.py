@@ -15,13 +15,13 @@ from redpaxos.client import Client
 from redpaxos.errors import RejectedError
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.ballot import FORGOTTEN
-from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, Restore, SavedKey, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.releases import APPEND_RELEASE, RESTORE_GATE_RELEASE
+from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.records import Learned, Promised, Truncated, Voted
 from redpaxos.paxos.values import Append, Command, OpenSession, Operations, Trim, Upgrade

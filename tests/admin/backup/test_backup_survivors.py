@@ -12,12 +12,12 @@ from redpaxos.admin.backup.saving import omission_warnings
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig, disk_stores
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.replica.recovery import ReplicaCopy
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import Append, Command, OpenSession, Operations, Part, Upgrade
 from redpaxos.transport.open import open_transport

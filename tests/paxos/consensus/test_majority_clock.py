@@ -4,7 +4,6 @@ import pytest
 
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.consensus.majority_clock import MajorityClock
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.fast_path import LeaderFastPath
@@ -12,6 +11,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StartCampaign
 from redpaxos.paxos.messages.wire import Accept, Accepted, Heartbeat, Probe, ProbeReply, Promise, Submit
 from redpaxos.paxos.releases import STREAM_RELEASE
+from redpaxos.paxos.slots.batch import decode_batch
 from tests.helpers.node_context import BLUE, FIRST, MEMBERS, RED, context, empty_store, end_cycle
 
 START = 1_800_000_000_000

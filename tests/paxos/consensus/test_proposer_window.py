@@ -3,7 +3,6 @@
 import pytest
 
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
-from redpaxos.paxos.batch import action_size, decode_batch
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Leading
@@ -22,6 +21,7 @@ from redpaxos.paxos.messages.local import (
     StepDown,
 )
 from redpaxos.paxos.messages.wire import Accept, Promise, Vote
+from redpaxos.paxos.slots.batch import action_size, decode_batch
 from redpaxos.paxos.values import Action, Command, DigestRequest, Operations
 from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, context, empty_store
 from tests.paxos.consensus.proposers import leading

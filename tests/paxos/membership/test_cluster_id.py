@@ -6,7 +6,6 @@ from redpaxos.actors.fast_path.known_senders import KnownSenders
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Send, sending_local
 from redpaxos.paxos.errors import ConfigurationError
@@ -23,6 +22,7 @@ from redpaxos.paxos.messages.membership import Members, OtherCluster, RegisterSt
 from redpaxos.paxos.messages.rollback_detection import Marks
 from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, FindLeader, Heartbeat, Promise
 from redpaxos.paxos.replica.upgrade import FOUND
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.cluster_id import (
     ClusterId,
     checked_cluster_id,

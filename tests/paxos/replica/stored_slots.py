@@ -1,8 +1,8 @@
 """Write and read the slots in a replica's store."""
 
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.backups import ExecuteVotes, SavedVote
+from redpaxos.paxos.slots.batch import encode_batch
 from tests.helpers.node_context import FIRST
 
 

@@ -7,7 +7,6 @@ import pytest
 
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
-from redpaxos.paxos.batch import chosen_slot, decode_batch
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv import lifetimes
@@ -20,6 +19,8 @@ from redpaxos.paxos.replica import compaction
 from redpaxos.paxos.replica.replica import FREE
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.replica.truncation import OBSOLETE
+from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.paxos.slots.reading import chosen_slot
 from redpaxos.paxos.values import CloseSession, Compact, OpenSession, Operations, Upgrade
 from tests.helpers.node_context import end_cycle
 from tests.paxos.requests.retention_node import Node

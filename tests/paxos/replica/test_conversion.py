@@ -5,7 +5,6 @@ from msgspec.structs import replace
 
 from redpaxos.classes.replicated import methods_of
 from redpaxos.classes.wrapping import as_machine
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import MachineError, NoMajorityDigestError, RestoreFailedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.loading import LOADER
@@ -13,6 +12,7 @@ from redpaxos.paxos.messages.local import Begin, Chosen, Stopping
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotTransfer
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Batch, ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
 from tests.classes.classes import Host

@@ -2,13 +2,13 @@
 
 import pytest
 
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Delete, Put, Transaction, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Begin, Chosen, Expired
 from redpaxos.paxos.replica.replica import FREE, Replica
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Action, CloseSession, OpenSession, Operations
 from tests.helpers.node_context import FIRST, empty_store, end_cycle
 

@@ -1,12 +1,12 @@
 """The log clock advances only while a node leads."""
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import Effects
 from redpaxos.paxos.messages.local import Executed, Propose, StartCampaign
 from redpaxos.paxos.messages.wire import Accept, Nack, Promise
+from redpaxos.paxos.slots.batch import decode_batch
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST
 from tests.paxos.consensus.proposers import leading
 

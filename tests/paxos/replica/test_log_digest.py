@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import encode_batch, numbering_of
 from redpaxos.paxos.errors import LogDiffersError, NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
@@ -15,6 +14,8 @@ from redpaxos.paxos.replica.consistency_check import CONSISTENCY_CHECK, Consiste
 from redpaxos.paxos.replica.purge import PURGE, Purge
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.slots.reading import numbering_of
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Command, DigestRequest, MajorityDigest, OpenSession, Operations, Trim, Upgrade
 from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, context, empty_store, end_cycle, keep

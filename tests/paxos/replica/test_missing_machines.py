@@ -5,7 +5,6 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from redpaxos.paxos.assembly import assemble_proposer
-from redpaxos.paxos.batch import decode_batch, encode_batch
 from redpaxos.paxos.errors import MissingMachineError, NoMajorityDigestError, RestoreFailedError, StateDiffersError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Restore
@@ -18,6 +17,7 @@ from redpaxos.paxos.replica.executor import Executor, skipped_machines
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import Snapshots
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import decode_batch, encode_batch
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
 from tests.helpers.machines import Sum

@@ -4,24 +4,17 @@ import zlib
 
 import pytest
 
-from redpaxos.paxos.batch import (
-    NO_DIGEST,
-    PAGE_ENTRY_COUNT,
-    chosen_checksum,
-    chosen_slot,
-    decode_batch,
-    encode_batch,
-    entries_from,
-    trimmed_value,
-    trimmed_values,
-)
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Expired, Propose
 from redpaxos.paxos.messages.log import ReadSlots, TrimLog
 from redpaxos.paxos.messages.wire import AskChosen, Decided, Outcome, Submit
 from redpaxos.paxos.replica.purge import PURGE, Purge
+from redpaxos.paxos.slots.batch import decode_batch, encode_batch
+from redpaxos.paxos.slots.forms import chosen_checksum
+from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
+from redpaxos.paxos.slots.reading import PAGE_ENTRY_COUNT, chosen_slot, entries_from
+from redpaxos.paxos.slots.tombstones import is_compacted, revisions_in
 from redpaxos.paxos.storage.records import Truncated
-from redpaxos.paxos.tombstones import is_compacted, revisions_in
 from redpaxos.paxos.values import Append, Command, Trim, Upgrade
 from tests.helpers.node_context import FIRST
 from tests.paxos.replica.stored_slots import rows

@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.messages.backups import ExecuteVotes, ReadBackup, ReadVotes, SavedVote, Section
@@ -11,6 +10,7 @@ from redpaxos.paxos.messages.local import Chosen, Expired
 from redpaxos.paxos.replica.recovery import highest_votes
 from redpaxos.paxos.requests.backups import ABANDON, BackupHandler, VoteSource
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import OpenSession, Operations, Trim
 from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context, empty_store

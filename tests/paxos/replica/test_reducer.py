@@ -6,15 +6,6 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.paxos.assembly import assemble_learner
-from redpaxos.paxos.batch import (
-    chosen_checksum,
-    chosen_slot,
-    decode_batch,
-    encode_batch,
-    entries_from,
-    is_reduced,
-    reduced,
-)
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Begin, Expired
 from redpaxos.paxos.messages.replicas import SnapshotSaved
@@ -25,10 +16,14 @@ from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.reducer import Reducer
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import decode_batch, encode_batch
+from redpaxos.paxos.slots.forms import chosen_checksum, is_reduced
+from redpaxos.paxos.slots.reading import chosen_slot, entries_from
+from redpaxos.paxos.slots.rewriting import reduced
+from redpaxos.paxos.slots.whole_slot import WholeSlot
 from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import Horizon, ReducedThrough, Truncated
 from redpaxos.paxos.values import Append, Command, DigestRequest, Operations, Part, Trim, Upgrade
-from redpaxos.paxos.whole_slot import WholeSlot
 from tests.helpers.node_context import FIRST, context, empty_store, end_cycle, started
 
 WASTE = b'"%b"' % (b"waste" * 40)

@@ -5,13 +5,13 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import MissingMachineError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import Origin, SnapshotWriter
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade

@@ -8,7 +8,6 @@ import pytest
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
 from redpaxos.paxos.errors import InvariantViolation, MissingMachineError, RestoreFailedError
 from redpaxos.paxos.groups import LOG, decree_group
@@ -26,6 +25,7 @@ from redpaxos.paxos.messages.local import (
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Learned, Truncated
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 from redpaxos.paxos.values import (

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import EVERYONE, LEARNERS, NOTHING, Effects, Send, StartTimer, sending
 from redpaxos.paxos.errors import MissingMachineError
@@ -34,6 +33,7 @@ from redpaxos.paxos.replica.snapshot_transfer import ASK, SnapshotSource, Snapsh
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import SnapshotPart
 from redpaxos.paxos.values import Command, DigestRequest, MajorityDigest, OpenSession, Operations

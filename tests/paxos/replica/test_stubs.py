@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.messages.repair import AskCopy
@@ -12,9 +11,10 @@ from redpaxos.paxos.notes import decode_notes
 from redpaxos.paxos.replica.digests import Digests
 from redpaxos.paxos.scrub.copies import send_learned
 from redpaxos.paxos.scrub.repair import Repair
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.slots.tombstones import is_stub
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Horizon, Truncated
-from redpaxos.paxos.tombstones import is_stub
 from redpaxos.paxos.values import Append, Batch, Command, Trim
 from tests.helpers.node_context import FIRST, keep
 from tests.paxos.replica.stored_slots import rows

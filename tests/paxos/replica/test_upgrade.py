@@ -3,7 +3,6 @@
 import pytest
 
 from redpaxos.paxos.assembly import assemble_learner
-from redpaxos.paxos.batch import chosen_slot, decode_batch
 from redpaxos.paxos.effects import NOTHING, sending_local
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
@@ -12,6 +11,8 @@ from redpaxos.paxos.messages.local import Propose, Upgraded
 from redpaxos.paxos.messages.wire import Decided, FindLeader
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.paxos.slots.reading import chosen_slot
 from redpaxos.paxos.storage.formats import KNOWN_RELEASES, recorded_release, release_of_store, store_format
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotWriter, check_snapshot, origin_of
 from redpaxos.paxos.values import Batch, Upgrade

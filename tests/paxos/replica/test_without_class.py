@@ -8,10 +8,10 @@ from msgspec.structs import replace
 from redpaxos.classes.replicated import missing_class, require_loaded
 from redpaxos.classes.wrapping import wrapping_classes
 from redpaxos.paxos.assembly import restored_replica
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.errors import ConfigurationError, NoMajorityDigestError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Upgrade
 from tests.helpers.node_context import FIRST, context, empty_store

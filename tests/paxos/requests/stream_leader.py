@@ -1,9 +1,9 @@
 """A leader that handles appends to streams."""
 
-from redpaxos.paxos.batch import entries_from
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Propose
 from redpaxos.paxos.releases import STREAM_RELEASE
+from redpaxos.paxos.slots.reading import entries_from
 from redpaxos.paxos.values import Append, Part, Upgrade
 from tests.helpers.node_context import end_cycle
 from tests.paxos.requests.append_leader import Leader

@@ -4,7 +4,6 @@ import json
 
 import pytest
 
-from redpaxos.paxos.batch import append_start, decode_batch, encode_batch, entries_from, trimmed_value
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import (
     Deposed,
@@ -27,6 +26,9 @@ from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.replica.appender import Appender
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import decode_batch, encode_batch
+from redpaxos.paxos.slots.placeholders import trimmed_value
+from redpaxos.paxos.slots.reading import append_start, entries_from
 from redpaxos.paxos.values import Append, Command, DigestRequest, Entry
 from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context, empty_store, end_cycle
 from tests.paxos.requests.append_leader import Announcing, Leader, messages, published

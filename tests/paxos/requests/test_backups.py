@@ -1,12 +1,12 @@
 """A node serves the pages of a backup, and the leader loads a backup's log."""
 
-from redpaxos.paxos.batch import trimmed_value
 from redpaxos.paxos.machines.kv.messages import Delete, Put, Restore, encode
 from redpaxos.paxos.messages.backups import LoadLog, ReadBackup, ReadDecrees, SavedDecree, Section
 from redpaxos.paxos.messages.local import Expired, Propose
 from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.requests.backups import ABANDON, BackupHandler, DecreeSource
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.records import Promised, Truncated, Voted
 from redpaxos.paxos.values import Append, Command, Trim
 from tests.helpers.node_context import BLUE, FIRST, GREEN, batch, context, empty_store

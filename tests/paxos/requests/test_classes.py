@@ -7,7 +7,6 @@ import pytest
 from redpaxos.classes.replicated import methods_of, missing_class
 from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import action_size
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Deposed
 from redpaxos.paxos.messages.reads import Answer
@@ -15,6 +14,7 @@ from redpaxos.paxos.messages.wire import OVERLOADED, Call, CallDeclined, ResultK
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.sessions import KEPT_RESULT_BYTES
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import action_size
 from redpaxos.paxos.values import Batch, ClassChange, CloseSession, OpenSession, Operations, Upgrade
 from tests.helpers.node_context import FIRST
 from tests.paxos.requests.class_node import Node, Sum, Texts, add, changes_of

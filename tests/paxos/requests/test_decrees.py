@@ -7,7 +7,6 @@ import pytest
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.assembly import assemble_learner
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import decree_group, members_group
 from redpaxos.paxos.members import encode_members, first_members
@@ -34,6 +33,7 @@ from redpaxos.paxos.requests.decrees import (
     learn_without_roles,
 )
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Record, Truncated
 from redpaxos.paxos.values import Command, Entry, OpenSession
 from tests.helpers.node_context import (

@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.machines.kv.hidden import IMPORT_PREFIX, RECORD_PREFIX
 from redpaxos.paxos.machines.kv.messages import Put, encode
@@ -15,6 +14,7 @@ from redpaxos.paxos.messages.log import IdPosition, LookUpId, Selection
 from redpaxos.paxos.published.address import is_read
 from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.requests.id_lookups import IdLookupHandler
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command, Trim, Upgrade
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
 from tests.paxos.requests.read_leader import NO_LEADER, TIMER, Leader

@@ -4,13 +4,13 @@ import json
 
 import pytest
 
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Deposed, Expired, JsonRead
 from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.published.announcements import chosen_text
 from redpaxos.paxos.requests.json_reads import NEXT_READ
 from redpaxos.paxos.requests.queries import EndConfirmed
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command, Entry, Trim, Upgrade
 from tests.helpers.node_context import (
     BLUE,

@@ -2,7 +2,6 @@
 
 import pytest
 
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Executed, Expired, RestoreBegan, Trimmed
 from redpaxos.paxos.messages.log import PollsRenewed, ReadSelection, RenewPolls, Selection
@@ -11,6 +10,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.log_pages import CONTINUE, LogPageHandler
 from redpaxos.paxos.requests.queries import SelectionConfirmed
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Command, Entry, Trim, Upgrade
 from tests.helpers.node_context import FIRST, SETTINGS, empty_store, end_cycle, keep

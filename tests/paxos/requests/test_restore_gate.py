@@ -6,7 +6,6 @@ import pytest
 
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT
-from redpaxos.paxos.batch import encode_batch, entries_from
 from redpaxos.paxos.effects import NOTHING, Announcement
 from redpaxos.paxos.fast_path import LeaderFastPath
 from redpaxos.paxos.groups import LOG, decree_group, members_group
@@ -45,6 +44,8 @@ from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.restore_gate import RestoreGate
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.slots.reading import entries_from
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Append, Batch, Command, OpenSession, Operations, Upgrade
 from tests.helpers.node_context import FIRST, context, empty_store, end_cycle

@@ -4,7 +4,6 @@ import pytest
 
 from redpaxos.paxos.assembly import assemble_learner, assemble_proposer
 from redpaxos.paxos.ballot import END_SLOT, ZERO
-from redpaxos.paxos.batch import encode_batch, trimmed_value
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Expired, Propose, StartCampaign, StepDown
 from redpaxos.paxos.messages.log import LogStart, TrimLog
@@ -18,6 +17,8 @@ from redpaxos.paxos.messages.wire import (
 from redpaxos.paxos.releases import ID_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.retention import Retention
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.values import Command, Trim, Upgrade
 from tests.helpers.node_context import FIRST

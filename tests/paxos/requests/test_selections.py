@@ -3,7 +3,6 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.batch import compacted, encode_batch, entries_from, time_in
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.consumers import shard_of
@@ -14,6 +13,10 @@ from redpaxos.paxos.requests import log_pages, selections
 from redpaxos.paxos.requests.log_pages import CONTINUE, LogPageHandler
 from redpaxos.paxos.requests.selections import PageReader
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.slots.entries import time_in
+from redpaxos.paxos.slots.reading import entries_from
+from redpaxos.paxos.slots.rewriting import compacted
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Append, Command, DigestRequest, Part, Trim, Upgrade
 from tests.helpers.node_context import FIRST, SETTINGS, empty_store, end_cycle, keep, started

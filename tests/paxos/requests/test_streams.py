@@ -2,7 +2,6 @@
 
 import pytest
 
-from redpaxos.paxos.batch import chosen_slot, encode_batch
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Following, Refusal, RefusalCause
 from redpaxos.paxos.messages.wire import Decided, OutcomeKind
@@ -10,6 +9,8 @@ from redpaxos.paxos.notes import Run, decode_notes, encode_notes, has_runs
 from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.commands import CommandHandler
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.slots.reading import chosen_slot
 from redpaxos.paxos.storage.formats import release_of_record
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Append, Command, DigestRequest, Part

@@ -4,7 +4,6 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import compacted, reduced, without_values
 from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.errors import UnrepairableError
 from redpaxos.paxos.groups import LOG
@@ -14,6 +13,7 @@ from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, Vot
 from redpaxos.paxos.releases import STORE_CHECK_RELEASE
 from redpaxos.paxos.scrub.copies import send_learned, send_vote
 from redpaxos.paxos.scrub.repair import FAILED_ATTEMPT_COUNT, REPAIR, Repair
+from redpaxos.paxos.slots.rewriting import compacted, reduced, without_values
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Horizon, KnownChosen, Learned, PeerStore, Truncated, Voted
 from tests.helpers.node_context import BLUE, FIRST, MEMBERS, RED, batch, context, empty_store, keep, started

@@ -5,7 +5,6 @@ from functools import partial
 from msgspec import Struct
 
 from redpaxos.paxos import assembly
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.decree_proposer import BACK_OFF
@@ -17,6 +16,7 @@ from redpaxos.paxos.groups import LOG, decree_group, is_decree
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import Role, RoleGroup
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import Command
 from tests.simulation.scripted.role_driver import FirstOwner, RoleDriver

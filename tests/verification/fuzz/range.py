@@ -14,12 +14,12 @@ from redpaxos.actors.cycles.cycle import Cycle
 from redpaxos.actors.cycles.learner import LearnerCycle
 from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.membership import Members, StoreMismatch
 from redpaxos.paxos.messages.wire import Accept, Echo, Heartbeat, Prepare
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.loop import Loop

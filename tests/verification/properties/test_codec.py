@@ -8,10 +8,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.batch import decode_batch, encode_batch
 from redpaxos.paxos.errors import InvariantViolation, MalformedError
 from redpaxos.paxos.messages.codec import WIRE_VERSION, Codec, Envelope
 from redpaxos.paxos.messages.wire import WireMessage
+from redpaxos.paxos.slots.batch import decode_batch, encode_batch
 from redpaxos.paxos.values import Batch
 from tests.verification.properties.messages import BATCHES, ENVELOPES
 

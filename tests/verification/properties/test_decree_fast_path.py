@@ -10,7 +10,6 @@ from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos import assembly
 from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.consensus.decree_proposer import BACK_OFF
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import NodeContext
@@ -23,6 +22,7 @@ from redpaxos.paxos.requests.decree_fast_path import DecreeFastPath
 from redpaxos.paxos.requests.decrees import DEFERRED, REQUEST_TIMEOUT, DecreeBudget
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command, value_digest
 from tests.helpers.node_context import BLUE, RED, batch, context
 from tests.simulation.scripted.role_driver import FirstOwner

@@ -6,8 +6,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.batch import action_size, decode_batch, encode_batch
 from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
+from redpaxos.paxos.slots.batch import action_size, decode_batch, encode_batch
 from redpaxos.paxos.values import Action, Command, Operations, merge_operations
 
 FIRST = Ballot(1, "p1")

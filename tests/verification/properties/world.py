@@ -11,7 +11,6 @@ from typing import NamedTuple
 
 from redpaxos.actors.storage.memory import MemoryStorage
 from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
@@ -25,6 +24,7 @@ from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import Command
 

@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from redpaxos.client import Client
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.batch import encode_batch
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.codec import Codec, Envelope
+from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command
 from redpaxos.simulation.scenarios.plan import Plan
 from tests.helpers.cluster import MEMBERS, Cluster

@@ -11,7 +11,6 @@ from typing import Any
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.batch import decode_batch
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.wire import (
     Accept,
@@ -24,6 +23,7 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
     WireMessage,
 )
+from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 
 _EVER = 10**9

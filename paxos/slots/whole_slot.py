@@ -4,8 +4,8 @@ from collections.abc import Sequence
 
 import msgspec
 
-from redpaxos.paxos.batch import decode_lazily
 from redpaxos.paxos.notes import Run, decode_notes
+from redpaxos.paxos.slots.entries import decode_lazily
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Append, Entry
 

@@ -14,10 +14,8 @@ import msgspec
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot, Revision, Slot
+from redpaxos.paxos.slots.placeholders import DROPPED, digest_text
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Action, Append, Batch, Command, Trim
-
-DROPPED = b""
-"""The placeholder in a stored slot for a value of which not even a digest is kept. Valid JSON is never empty."""
 
 # The first byte of a string of bytes in MessagePack, for each size of its length.
 _BYTES_MARKERS = (b"\xc4", b"\xc5", b"\xc6")
@@ -106,13 +104,3 @@ def revisions_in(value: bytes) -> list[tuple[str, int]]:
 def _without_ids(count: int) -> Iterator[Append]:
     for begin in range(0, count, MAX_VALUE_COUNT):
         yield Append("", (DROPPED,) * min(MAX_VALUE_COUNT, count - begin))
-
-
-def digest_text(digest: int) -> bytes:
-    """Return the JSON placeholder for a trimmed value with this digest."""
-    return b'{"trimmed":"%016x"}' % digest
-
-
-def digest_in(text: bytes) -> int:
-    """Return the digest in a result of digest_text()."""
-    return int(text[-18:-2], 16)

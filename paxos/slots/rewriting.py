@@ -1,0 +1,127 @@
+"""Purge, reduce and compact the value of a stored slot.
+
+The results permanently replace chosen values. Only `replica/` knows when that is safe, so an import contract lets no
+other package use this module.
+"""
+
+from itertools import compress, islice
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.slots.batch import commands_in, decode_batch, encode_batch
+from redpaxos.paxos.slots.entries import decode_slot, revisions_of
+from redpaxos.paxos.slots.forms import chosen_checksum, is_reduced, marked_as_reduced
+from redpaxos.paxos.slots.placeholders import DROPPED, digest_in, trimmed_value, trimmed_values
+from redpaxos.paxos.slots.tombstones import CompactedSlot, Tombstone, encode_compacted, is_stub
+from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Learned
+from redpaxos.paxos.values import Action, Append, Command, LogCommand, Tick, Trim
+
+# An action without effect takes the place of each dropped one, because notes refer to appends by their index.
+_PLACEHOLDER = Tick(0)
+# A slot in which every command succeeded is rewritten only if that leaves at most this share of it.
+_REDUCED_SHARE = 7 / 8
+
+
+def without_values(
+    learned: Learned, first_revision: int, store_reader: StoreReader, *, keeps_all_digests: bool = False
+) -> bytes:
+    """Return a copy of a slot's value without the values of its trimmed entries and unsuccessful commands.
+
+    Entries below `first_revision` are trimmed. Digests are kept where deduplication needs them. With
+    `keeps_all_digests` they are kept for every value, as older releases expect.
+
+    Conditions are kept, so a replica that executes the result assigns the same revisions. The slot's Trim is replaced
+    by one that hides the trimmed entries from readers. This never drops a Trim that the leader proposed, because such a
+    Trim never shares a slot with commands (ProposalQueue.next_batch).
+    """
+    batch = decode_batch(learned.value)
+    if not commands_in(batch):
+        return learned.value
+    revisions = iter(revisions_of(learned, batch, store_reader))
+
+    def purged(command: LogCommand) -> tuple[bytes, ...]:
+        values = command.values
+        # A duplicate or rejected command has revision 0.
+        revision, *_ = islice(revisions, len(values))
+        trimmed_count = max(0, first_revision - revision) if revision else len(values)
+        trimmed = values[:trimmed_count]
+        kept = values[trimmed_count:]
+        is_deduplicated = bool(command.id and revision)
+        if keeps_all_digests or (is_deduplicated and kept):
+            return (*map(trimmed_value, trimmed), *kept)
+        return trimmed_values(values) if is_deduplicated else (DROPPED,) * len(trimmed) + kept
+
+    actions: list[Action] = []
+    for action in batch.actions:
+        if isinstance(action, Command):
+            actions.append(Command(action.id, *purged(action)))
+        elif isinstance(action, Append):
+            actions.append(replace(action, values=purged(action)))
+        elif not isinstance(action, Trim):
+            actions.append(action)
+    end_revision = learned.first_revision + learned.command_count
+    checksum = chosen_checksum(learned.value, batch)
+    # A Trim beyond the end of the log has no effect, so this one extends at most to the end of the slot's entries.
+    # Revision 1 is the lowest, so no id expires.
+    actions.append(Trim(min(first_revision, end_revision), first_id_revision=1, chosen_checksum=checksum))
+    value = encode_batch(batch.ballot, tuple(actions), batch.timestamp, batch.time)
+    return marked_as_reduced(value) if is_reduced(learned.value) else value
+
+
+def reduced(learned: Learned, store_reader: StoreReader) -> bytes | None:
+    """Return a slot's value with only the commands that became entries, or None if the slot should stay as it is.
+
+    The slot must be truncated, and have no trimmed entry (paxos/replica/reducer.py).
+    """
+    batch = decode_batch(learned.value)
+    if len(batch.actions) == 1 or is_reduced(learned.value):
+        return None
+    revisions = revisions_of(learned, batch, store_reader)
+    dropped_count = revisions.count(0)
+    # Nothing is dropped unless every entry of the slot is accounted for.
+    if len(revisions) - dropped_count != learned.command_count:
+        return None
+    if not dropped_count and len(commands_in(batch)) == len(batch.actions):
+        return None
+    remaining = iter(revisions)
+
+    def is_kept(action: Action) -> bool:
+        return isinstance(action, LogCommand) and max(islice(remaining, len(action.values))) > 0
+
+    actions = [action if is_kept(action) else _PLACEHOLDER for action in batch.actions]
+    # Revision 1 is the lowest, so this trims nothing.
+    mark = Trim(1, first_id_revision=1, chosen_checksum=chosen_checksum(learned.value, batch))
+    value = marked_as_reduced(encode_batch(batch.ballot, (*actions, mark), batch.timestamp, batch.time))
+    return value if dropped_count or len(value) <= _REDUCED_SHARE * len(learned.value) else None
+
+
+def compacted(learned: Learned, store_reader: StoreReader) -> bytes | None:
+    """Return the tombstones of a trimmed slot, or None if no entry has an id.
+
+    The slot must not contain an expired id.
+    """
+    slot = decode_slot(learned, store_reader)
+    tombstones: list[Tombstone] = []
+    end = 0
+    for index in compress(range(len(slot.ids)), slot.ids):
+        count = slot.counts[index]
+        values = trimmed_values(slot.values[index : index + (count or 1)])
+        tail_digest = digest_in(values[-1]) if count > 1 else 0
+        tombstones.append(Tombstone(index - end, slot.ids[index], digest_in(values[0]), count, tail_digest))
+        end = index + len(values)
+    return _compacted(learned, tombstones, learned.command_count - end) if tombstones else None
+
+
+def stub(learned: Learned) -> bytes:
+    """Return a compacted value without tombstones, which only counts the slot's entries."""
+    return learned.value if is_stub(learned.value) else _compacted(learned, [], learned.command_count)
+
+
+def _compacted(learned: Learned, tombstones: list[Tombstone], skipped_count: int) -> bytes:
+    batch = decode_batch(learned.value)
+    checksum = chosen_checksum(learned.value, batch)
+    end_revision = learned.first_revision + learned.command_count
+    return encode_compacted(
+        CompactedSlot(batch.ballot, batch.timestamp, checksum, end_revision, tombstones, skipped_count, batch.time)
+    )
