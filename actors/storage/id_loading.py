@@ -20,7 +20,8 @@ from redpaxos.actors.storage.schema import Row
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.notes import decode_notes
 from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE, STREAM_RELEASE, TRIM_RELEASE
-from redpaxos.paxos.slots.tombstones import is_compacted, revisions_in
+from redpaxos.paxos.slots.forms import keeps_commands
+from redpaxos.paxos.slots.tombstones import revisions_in
 from redpaxos.paxos.storage.damage import DamagedValueError
 from redpaxos.paxos.storage.records import Horizon
 
@@ -118,7 +119,7 @@ def _ids_in(database: Database, row: Row) -> Pairs | None:
     except DamagedValueError:
         return None
     value = b"" if learned is None else schema.split_notes(learned[6])[0]  # Column 6 is the value.
-    if not is_compacted(value):
+    if keeps_commands(value):
         raise _without_ids(database, slot)
     return revisions_in(value)
 

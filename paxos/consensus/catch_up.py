@@ -33,9 +33,8 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.releases import RESTORE_GATE_RELEASE
 from redpaxos.paxos.settings import page_pause
-from redpaxos.paxos.slots.forms import is_reduced
+from redpaxos.paxos.slots.forms import can_be_executed, is_rewritten_by_truncation
 from redpaxos.paxos.slots.reading import learned_page, numbering_of
-from redpaxos.paxos.slots.tombstones import is_compacted
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.storage.truncated_slots import assign_slots, find_truncated_slots
@@ -236,7 +235,7 @@ class CatchingUpLearner(Learner):
         # The requester does not need to know how far this node has deleted trimmed slots from its own store.
         horizon = replace(store.horizon(self.group), purged_slot=0, removed_slot=0)
         is_trimmed = horizon.first_revision > 1
-        has_reduced = any(is_reduced(record.value) for record in learned)
+        has_reduced = any(is_rewritten_by_truncation(record.value) for record in learned)
         if is_trimmed or has_reduced or request.wants_numberings:
             numberings = tuple(numbering_of(record, horizon.first_revision, store) for record in learned)
             page = replace(page, numberings=numberings, horizon=horizon)
@@ -302,7 +301,7 @@ class CatchingUpLearner(Learner):
         for slot, ballot_and_value in [*slots, (end_slot, None)]:
             # A compacted or reduced slot has lost its operations, so it is a gap as far as the state is concerned.
             value = b"" if ballot_and_value is None else ballot_and_value[1]
-            is_partial = is_compacted(value) or is_reduced(value)
+            is_partial = not can_be_executed(value)
             if not self._skips_truncated and (slot > self.next_slot or (slot == self.next_slot and is_partial)):
                 # The replica has state, and needs a snapshot before this learner may pass the gap.
                 reports.append(SlotsSkipped(slot, page.horizon if slot == end_slot else _numbered_through(slot, page)))

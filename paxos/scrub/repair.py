@@ -12,8 +12,6 @@ log that takes a reduced copy is truncated past that slot. A damaged vote whose 
 deleted instead: its request makes the replicas report their snapshots again, which lets the acceptor truncate.
 """
 
-import zlib
-
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, StartTimer, sending, sending_local
@@ -21,9 +19,7 @@ from redpaxos.paxos.errors import Diagnosis, Remedy, UnrepairableError
 from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
 from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, VoteCopy
 from redpaxos.paxos.releases import STORE_CHECK_RELEASE
-from redpaxos.paxos.slots.batch import decode_batch
-from redpaxos.paxos.slots.forms import chosen_checksum, is_reduced
-from redpaxos.paxos.slots.tombstones import is_compacted, is_stub
+from redpaxos.paxos.slots.forms import is_chosen_value, is_kept_for_notes, is_rewritten_by_truncation, keeps_commands
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon, Record, Removed, Repaired, Truncated, Voted
@@ -109,10 +105,10 @@ class Repair:
         If that value might be purged, ask the acceptors for their votes instead, because a purged value must never be
         proposed.
         """
-        if not _may_be_purged(copy, row) and not is_reduced(row.value):
+        if not _may_be_purged(copy, row) and not is_rewritten_by_truncation(row.value):
             return self._replace(attempt, Voted(copy.group, copy.slot, row.ballot, row.value, inherited=True))
         # A reduced slot is truncated, so this acceptor will delete the vote too, and need not stop for lack of a copy.
-        if not is_reduced(row.value):
+        if not is_rewritten_by_truncation(row.value):
             attempt.lacking.add(f"{source}/log")
         if attempt.chosen_ballot is not None:
             return NOTHING
@@ -147,7 +143,7 @@ class Repair:
         if _may_be_purged(copy, row) and not self._has_discarded_as_much(copy):
             return NOTHING
         # A compacted slot cannot be executed, so a snapshot must cover it. It may also be a stub with fewer notes.
-        if is_compacted(row.value) and not self._may_lose_notes(copy):
+        if not keeps_commands(row.value) and not self._may_lose_notes(copy):
             return NOTHING
         # The purge never revisits a slot, so the trimmed values of this copy would stay on the disk.
         purged_slot = self._store_reader.horizon(copy.group).purged_slot
@@ -158,13 +154,13 @@ class Repair:
         # If the row was compacted here, the store may accept only a compacted copy, which the sender will have later.
         # So the attempt stays open for other replies, and does not count as failed.
         may_be_compacted_here = copy.slot < purged_slot and self._is_truncated(copy)
-        if may_be_compacted_here and not is_compacted(row.value):
+        if may_be_compacted_here and keeps_commands(row.value):
             return Effects(persist=(repaired,))
-        if is_reduced(row.value):
+        if is_rewritten_by_truncation(row.value):
             # The copy has the entries, but cannot be replayed. As in catch-up, this log is then truncated like the
             # sender's, and a replica that restarts with an older snapshot copies a newer one.
             return self._replace(attempt, repaired, Truncated(copy.group, copy.slot + 1))
-        return self._replace(attempt, repaired, *(self._numbered_as(copy) if is_stub(row.value) else ()))
+        return self._replace(attempt, repaired, *(self._numbered_as(copy) if is_kept_for_notes(row.value) else ()))
 
     def _may_lose_notes(self, copy: LearnedCopy) -> bool:
         """Return whether a snapshot covers the slot, and this log has the slots that may have superseded its notes."""
@@ -239,7 +235,7 @@ def _may_be_purged(copy: LearnedCopy, row: LearnedRow) -> bool:
     if row.command_count:
         return row.first_revision < copy.horizon.first_revision
     # A slot of duplicate or rejected commands has no entries, and is purged too.
-    return is_compacted(row.value) or chosen_checksum(row.value, decode_batch(row.value)) != zlib.crc32(row.value)
+    return not is_chosen_value(row.value)
 
 
 def _continue_after(seconds: float) -> Effects:

@@ -9,7 +9,7 @@ import msgspec
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.notes import decode_notes, decode_times, noted_columns
 from redpaxos.paxos.slots.batch import commands_in, decode_batch, needs_own_slot
-from redpaxos.paxos.slots.tombstones import is_compacted
+from redpaxos.paxos.slots.forms import keeps_commands
 from redpaxos.paxos.storage.reader import DecodedSlot, StoreReader
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand
@@ -80,7 +80,7 @@ def _single_value_entries(learned: Learned) -> tuple[Entry, ...]:
 
 def decode_lazily(value: bytes) -> LazyBatch:
     """Decode a chosen value except for its actions. A compacted value has none."""
-    if not is_compacted(value):
+    if keeps_commands(value):
         return _decode_lazily(value)
     batch = decode_batch(value)
     return LazyBatch(batch.ballot, [], batch.timestamp, batch.time)

@@ -21,6 +21,7 @@ def digest_in(text: bytes) -> int:
 
 NO_DIGEST = digest_text(0)
 """The JSON placeholder for a trimmed value that has no digest."""
+
 _TRIMMED = re.compile(rb'\{"trimmed":"[0-9a-f]{16}"\}')
 
 

@@ -10,9 +10,14 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.slots.batch import commands_in, decode_batch, encode_batch
 from redpaxos.paxos.slots.entries import decode_slot, revisions_of
-from redpaxos.paxos.slots.forms import chosen_checksum, is_reduced, marked_as_reduced
+from redpaxos.paxos.slots.forms import (
+    can_be_executed,
+    chosen_checksum,
+    is_kept_for_notes,
+    marked_as_reduced,
+)
 from redpaxos.paxos.slots.placeholders import DROPPED, digest_in, trimmed_value, trimmed_values
-from redpaxos.paxos.slots.tombstones import CompactedSlot, Tombstone, encode_compacted, is_stub
+from redpaxos.paxos.slots.tombstones import CompactedSlot, Tombstone, encode_compacted
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Action, Append, Command, LogCommand, Tick, Trim
@@ -66,7 +71,7 @@ def without_values(
     # Revision 1 is the lowest, so no id expires.
     actions.append(Trim(min(first_revision, end_revision), first_id_revision=1, chosen_checksum=checksum))
     value = encode_batch(batch.ballot, tuple(actions), batch.timestamp, batch.time)
-    return marked_as_reduced(value) if is_reduced(learned.value) else value
+    return value if can_be_executed(learned.value) else marked_as_reduced(value)
 
 
 def reduced(learned: Learned, store_reader: StoreReader) -> bytes | None:
@@ -75,7 +80,7 @@ def reduced(learned: Learned, store_reader: StoreReader) -> bytes | None:
     The slot must be truncated, and have no trimmed entry (paxos/replica/reducer.py).
     """
     batch = decode_batch(learned.value)
-    if len(batch.actions) == 1 or is_reduced(learned.value):
+    if len(batch.actions) == 1 or not can_be_executed(learned.value):
         return None
     revisions = revisions_of(learned, batch, store_reader)
     dropped_count = revisions.count(0)
@@ -115,7 +120,7 @@ def compacted(learned: Learned, store_reader: StoreReader) -> bytes | None:
 
 def stub(learned: Learned) -> bytes:
     """Return a compacted value without tombstones, which only counts the slot's entries."""
-    return learned.value if is_stub(learned.value) else _compacted(learned, [], learned.command_count)
+    return learned.value if is_kept_for_notes(learned.value) else _compacted(learned, [], learned.command_count)
 
 
 def _compacted(learned: Learned, tombstones: list[Tombstone], skipped_count: int) -> bytes:

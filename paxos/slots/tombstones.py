@@ -17,9 +17,6 @@ from redpaxos.paxos.ballot import Ballot, Revision, Slot
 from redpaxos.paxos.slots.placeholders import DROPPED, digest_text
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Action, Append, Batch, Command, Trim
 
-# The first byte of a string of bytes in MessagePack, for each size of its length.
-_BYTES_MARKERS = (b"\xc4", b"\xc5", b"\xc6")
-
 
 class Tombstone(Struct, frozen=True, array_like=True, omit_defaults=True, gc=False):
     """What remains of a trimmed entry that has an id.
@@ -59,14 +56,9 @@ def encode_compacted(slot: CompactedSlot) -> bytes:
     return _encode(_encode(slot))
 
 
-def is_compacted(value: bytes) -> bool:
-    """Return whether this value of a slot is compacted, and so cannot be executed."""
-    return value.startswith(_BYTES_MARKERS)
-
-
-def is_stub(value: bytes) -> bool:
-    """Return whether this value of a slot is compacted and has no tombstones, so that only the slot's notes matter."""
-    return is_compacted(value) and not _decoder.decode(msgspec.msgpack.decode(value)).tombstones
+def decode_compacted(value: bytes) -> CompactedSlot:
+    """Decode a result of encode_compacted()."""
+    return _decoder.decode(msgspec.msgpack.decode(value))
 
 
 def expand(content: bytes) -> Batch:
@@ -91,7 +83,7 @@ def expand(content: bytes) -> Batch:
 
 def revisions_in(value: bytes) -> list[tuple[str, int]]:
     """Return the ids in a compacted value, each with its revision."""
-    slot = _decoder.decode(msgspec.msgpack.decode(value))
+    slot = decode_compacted(value)
     pairs = []
     revision = slot.end_revision - slot.skipped_count
     for tombstone in reversed(slot.tombstones):

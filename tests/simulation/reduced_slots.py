@@ -12,7 +12,7 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.slots.forms import is_reduced
+from redpaxos.paxos.slots.forms import Form, form_by_header
 from redpaxos.paxos.storage.records import Learned, Purged, Record, Repaired, Truncated
 from redpaxos.simulation.runs.simulation import Result, Simulation
 from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED
@@ -89,7 +89,7 @@ def run_checked(seed: int) -> tuple[Result, Counter[str]]:
         ends = [record.slot for record in records if isinstance(record, Truncated) and record.group == LOG]
         truncated[disk.key] = max([truncated[disk.key], *ends])
         for record in records:
-            if not isinstance(record, Purged | Learned | Repaired) or not is_reduced(record.value):
+            if not isinstance(record, Purged | Learned | Repaired) or form_by_header(record.value) is not Form.REDUCED:
                 continue
             counts[type(record).__name__] += 1
             if not invariants.group(LOG).has_value(record.slot, record.value):

@@ -16,9 +16,8 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.slots.batch import commands_in, decode_batch
-from redpaxos.paxos.slots.forms import is_reduced
+from redpaxos.paxos.slots.forms import Form, form_by_header
 from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
-from redpaxos.paxos.slots.tombstones import is_compacted
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand, Part, Trim
 from redpaxos.simulation.checkers.reduced_slots import is_reduced_form
@@ -118,12 +117,13 @@ class Group:
         """Return whether this is the slot's chosen value. A trimmed command may carry a digest instead of its value."""
         if value == self.slots[number].value:
             return True
-        if is_reduced(value):
+        form = form_by_header(value)
+        if form is Form.REDUCED:
             entries = [entry for entry in self.entries if entry.slot == number]
             return bool(entries) and is_reduced_form(value, self.slots[number].value, entries, self.first_revision)
         # `first_revision` is 1 until the first trim, and only an executed slot can have been trimmed.
         may_be_trimmed = number < self.chosen_through and self.first_revision != 1
-        is_right_form = self._is_compacted_form if is_compacted(value) else self._is_trimmed_form
+        is_right_form = self._is_compacted_form if form is Form.COMPACTED else self._is_trimmed_form
         return may_be_trimmed and is_right_form(number, decode_batch(value))
 
     def trimmed_forms(self, entry: Entry) -> set[bytes]:

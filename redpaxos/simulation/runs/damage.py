@@ -16,7 +16,7 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.errors import DamagedStateError, UnrepairableError
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.slots.forms import is_reduced
+from redpaxos.paxos.slots.forms import Form, form_by_header
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.simulation.checkers.facts import Fail
 from redpaxos.simulation.scenarios.fault_kinds import KEY_FLIPPED, KEY_FOUND, PAGE_LOST, ROW_FLIPPED, STOPPED_BY_DAMAGE
@@ -171,7 +171,10 @@ class LatentDamage:
                 learned += [each for each in store.learned(row.group, row.slot, 0) if each.slot == row.slot]
                 votes += store.votes(row.group, row.slot, row.slot, 0)
         # A vote below the ballot that chose the slot may have another value.
-        return all(is_reduced(each.value) and all(vote.ballot < each.ballot for vote in votes) for each in learned)
+        return all(
+            form_by_header(each.value) is Form.REDUCED and all(vote.ballot < each.ballot for vote in votes)
+            for each in learned
+        )
 
     def _has_copy(self, damaged: SimulatedNode, row: Damage) -> bool:
         """Return whether another running node has learned the row's slot, and still stores that slot."""

@@ -10,10 +10,10 @@ from redpaxos.paxos.messages.log import ReadSlots, TrimLog
 from redpaxos.paxos.messages.wire import AskChosen, Decided, Outcome, Submit
 from redpaxos.paxos.replica.purge import PURGE, Purge
 from redpaxos.paxos.slots.batch import decode_batch, encode_batch
-from redpaxos.paxos.slots.forms import chosen_checksum
+from redpaxos.paxos.slots.forms import chosen_checksum, keeps_commands
 from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
 from redpaxos.paxos.slots.reading import PAGE_ENTRY_COUNT, chosen_slot, entries_from
-from redpaxos.paxos.slots.tombstones import is_compacted, revisions_in
+from redpaxos.paxos.slots.tombstones import revisions_in
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Append, Command, Trim, Upgrade
 from tests.helpers.node_context import FIRST
@@ -77,7 +77,7 @@ def test_a_retry_of_a_trimmed_batch_is_distinguished_from_any_other_batch(count,
     leader = log_of((PLAIN, Append("a", values, is_batch=True)), (PLAIN,))
     trim(leader, 3, truncates=False)
     trim(leader, truncates=truncates)
-    assert is_compacted(rows(leader)[2].value) == truncates
+    assert keeps_commands(rows(leader)[2].value) != truncates
     entries = answer(leader, Append("a", values, is_batch=True))
     assert [(entry.revision, entry.value) for entry in entries] == list(enumerate(values, 2))
     assert entries[0].count == count
@@ -114,7 +114,7 @@ def test_compaction_resumes_after_a_restart_without_reading_the_tombstones_again
     leader = log_of(*((command(str(number)),) for number in range(200)), page_bytes=1000)
     trim(leader, 151)
     leader.receive(Propose((Trim(201, 1),)))
-    assert [slot for slot, row in rows(leader).items() if not is_compacted(row.value)] == [201]
+    assert [slot for slot, row in rows(leader).items() if keeps_commands(row.value)] == [201]
     fresh, read, learned = Purge(leader.context, leader.store, leader.replica), [], leader.store.learned
     monkeypatch.setattr(leader.store, "learned", lambda *asked: read.append(asked) or learned(*asked))
     assert not fresh.handle("p1", Expired(PURGE)).persist
@@ -125,7 +125,7 @@ def test_tombstones_are_removed_when_their_ids_expire():
     leader = log_of((command("a"),), (command("b"), command("c")), (command("d"),), (PLAIN,))
     leader.store.write([Truncated(LOG, 6)], sync=True)
     leader.receive(Propose((Trim(6, 3),)))
-    assert {slot: is_compacted(row.value) for slot, row in rows(leader).items()} == {3: False, 4: True, 5: False}
+    assert {slot: not keeps_commands(row.value) for slot, row in rows(leader).items()} == {3: False, 4: True, 5: False}
     assert b"secret" not in leader.stored()
     leader.receive(Propose((Trim(6, 5),)))
     assert [leader.store.revision_of(LOG, name) for name in "abcd"] == [None] * 4

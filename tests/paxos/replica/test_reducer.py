@@ -17,7 +17,7 @@ from redpaxos.paxos.replica.reducer import Reducer
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.slots.batch import decode_batch, encode_batch
-from redpaxos.paxos.slots.forms import chosen_checksum, is_reduced
+from redpaxos.paxos.slots.forms import Form, chosen_checksum, form_by_header
 from redpaxos.paxos.slots.reading import chosen_slot, entries_from
 from redpaxos.paxos.slots.rewriting import reduced
 from redpaxos.paxos.slots.whole_slot import WholeSlot
@@ -142,7 +142,7 @@ def test_a_reduced_slot_stays_reduced_when_it_is_partly_trimmed():
     kept = node.entries(3)
     node.truncate(2)
     node.execute(Trim(3, 1))
-    assert is_reduced(node.row(1).value)
+    assert form_by_header(node.row(1).value) is Form.REDUCED
     assert node.entries(3) == kept
     assert [entry.value for entry in node.replica.appender.find(CONTESTED[1])] == [b"1", b"2"]
 

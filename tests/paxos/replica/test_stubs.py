@@ -12,7 +12,7 @@ from redpaxos.paxos.replica.digests import Digests
 from redpaxos.paxos.scrub.copies import send_learned
 from redpaxos.paxos.scrub.repair import Repair
 from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.slots.tombstones import is_stub
+from redpaxos.paxos.slots.forms import Form, form_of
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.values import Append, Batch, Command, Trim
@@ -63,7 +63,7 @@ def test_stubs_do_not_pile_up_while_one_stream_is_written_and_trimmed_forever():
     for number in range(100):
         leader.write(to("busy", number, id=str(number)))
         trim_all(leader)
-    assert all(is_stub(row.value) for row in rows(leader).values())
+    assert all(form_of(row.value) is Form.STUB for row in rows(leader).values())
     assert len(rows(leader)) < 20
 
 
