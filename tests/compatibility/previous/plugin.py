@@ -1,7 +1,11 @@
 """The pytest plugin that selects among the previous release's tests, and checks which package they import."""
 
+import importlib
+import pkgutil
+import sys
 from functools import cache
 from pathlib import Path
+from types import ModuleType
 
 import pytest
 
@@ -45,6 +49,15 @@ def require_this_package(file: str) -> None:
     """Require that a process has imported redpaxos from this checkout."""
     if Path(file).resolve().parent != ROOT / "redpaxos":
         raise CompatibilityError(f"the tests would import {file}: install {ROOT} with `pip install -e` instead")
+
+
+def pytest_load_initial_conftests() -> None:
+    """Provide the private modules that have moved, so that a helper's import does not cost a file its public tests."""
+    for former, package in read_release().moved.items():
+        sys.modules[former] = ModuleType(former)
+        for module in pkgutil.iter_modules(importlib.import_module(package).__path__, f"{package}."):
+            names = vars(importlib.import_module(module.name))
+            vars(sys.modules[former]).update({name: names[name] for name in names if not name.startswith("_")})
 
 
 def pytest_sessionstart() -> None:
