@@ -21,6 +21,7 @@ from redpaxos.paxos.values import (
     Command,
     Compact,
     DigestRequest,
+    Erase,
     ExpireSession,
     LogCommand,
     MajorityDigest,
@@ -65,6 +66,8 @@ def action_size(action: Action) -> int:
             return 64
         case CloseSession() | DigestRequest() | MajorityDigest() | ExpireSession() | Upgrade() | Trim() | Tick():
             return 16
+        case Erase():
+            return 8 * len(action.revisions)
         case Compact():
             return 24
         case _:

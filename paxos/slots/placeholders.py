@@ -1,9 +1,11 @@
 """The placeholders that stand for trimmed values in a stored slot."""
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Iterator, Sequence
 
-from redpaxos.paxos.values import value_digest
+from msgspec.structs import replace
+
+from redpaxos.paxos.values import ERASED, Action, Append, Batch, Command, LogCommand, value_digest
 
 DROPPED = b""
 """The placeholder in a stored slot for a value of which not even a digest is kept. Valid JSON is never empty."""
@@ -46,3 +48,14 @@ def trimmed_values(values: Sequence[bytes]) -> tuple[bytes, ...]:
         return (first, *tail)
     last = tail[-1] if tail[0] == NO_DIGEST else digest_text(value_digest(b"".join(tail)))
     return (first, *(DROPPED,) * (len(tail) - 1), last)
+
+
+def hiding(batch: Batch, revisions: list[int], is_hidden: Callable[[int], bool]) -> Iterator[Action]:
+    """Yield the batch's actions, with a placeholder for each value whose revision is hidden."""
+    remaining = iter(revisions)
+    for action in batch.actions:
+        if isinstance(action, LogCommand):
+            values = tuple([ERASED if is_hidden(next(remaining)) else value for value in action.values])
+            yield replace(action, values=values) if isinstance(action, Append) else Command(action.id, *values)
+        else:
+            yield action

@@ -1,16 +1,16 @@
 """Read pages of slots and entries from a store, and describe a slot to a client or another learner."""
 
-from collections.abc import Iterable
+from collections.abc import Container, Iterable
 from itertools import chain, repeat
 
 from redpaxos.paxos.messages.log import ChosenSlot, Numbering
 from redpaxos.paxos.slots.batch import decode_batch, encode_batch
 from redpaxos.paxos.slots.entries import entries_of, revisions_of
 from redpaxos.paxos.slots.forms import purge_mark
-from redpaxos.paxos.slots.placeholders import DROPPED, NO_DIGEST
+from redpaxos.paxos.slots.placeholders import DROPPED, NO_DIGEST, hiding
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned
-from redpaxos.paxos.values import Action, ClassChange, Command, Compact, Entry, LogCommand, Tick, Trim, Upgrade
+from redpaxos.paxos.values import Action, ClassChange, Command, Compact, Entry, Erase, LogCommand, Tick, Trim, Upgrade
 
 PAGE_ENTRY_COUNT = 10_000
 """A page of slots ends at about this many entries, because a page of tiny entries would take too long to handle."""
@@ -85,17 +85,18 @@ def append_start(group: str, revision: int, store_reader: StoreReader) -> int:
     return next((start for start, count in starts if start < revision < start + count), revision)
 
 
-def chosen_slot(learned: Learned, store_reader: StoreReader) -> ChosenSlot:
+def chosen_slot(learned: Learned, store_reader: StoreReader, erased: Container[int] = ()) -> ChosenSlot:
     """Return a learned slot for clients, with the revisions of its commands.
 
     It contains only actions that clients of every release know, so an append becomes one command for each value.
     """
     batch = decode_batch(learned.value)
-    actions = tuple(chain.from_iterable(map(_for_any_client, batch.actions)))
+    revisions = revisions_of(learned, batch, store_reader)
+    actions = tuple(chain.from_iterable(map(_for_any_client, hiding(batch, revisions, erased.__contains__))))
     return ChosenSlot(
         learned.ballot,
         encode_batch(batch.ballot, actions, batch.timestamp, batch.time),
-        tuple(revisions_of(learned, batch, store_reader)),
+        tuple(revisions),
         learned.notes,
     )
 
@@ -105,7 +106,7 @@ def _for_any_client(action: Action) -> Iterable[Action]:
         return map(Command, chain((action.id,), repeat("")), (value or NO_DIGEST for value in action.values))
     if isinstance(action, ClassChange):
         return (action.call,)
-    return () if isinstance(action, Upgrade | Trim | Tick | Compact) else (action,)
+    return () if isinstance(action, Upgrade | Trim | Tick | Compact | Erase) else (action,)
 
 
 def numbering_of(learned: Learned, first_revision: int, store_reader: StoreReader) -> Numbering:

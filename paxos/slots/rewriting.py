@@ -4,6 +4,7 @@ The results permanently replace chosen values. Only `replica/` knows when that i
 other package use this module.
 """
 
+from collections.abc import Container
 from itertools import compress, islice
 
 from msgspec.structs import replace
@@ -15,8 +16,9 @@ from redpaxos.paxos.slots.forms import (
     chosen_checksum,
     is_kept_for_notes,
     marked_as_reduced,
+    purge_mark,
 )
-from redpaxos.paxos.slots.placeholders import DROPPED, digest_in, trimmed_value, trimmed_values
+from redpaxos.paxos.slots.placeholders import DROPPED, digest_in, hiding, trimmed_value, trimmed_values
 from redpaxos.paxos.slots.tombstones import CompactedSlot, Tombstone, encode_compacted
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned
@@ -130,3 +132,17 @@ def _compacted(learned: Learned, tombstones: list[Tombstone], skipped_count: int
     return encode_compacted(
         CompactedSlot(batch.ballot, batch.timestamp, checksum, end_revision, tombstones, skipped_count, batch.time)
     )
+
+
+def without_erased(learned: Learned, erased: Container[int], store_reader: StoreReader) -> bytes:
+    """Return a truncated slot's value in reduced form, without erased values and those that became no entry.
+
+    The checksum of the chosen value is dropped too, because it would confirm a guess.
+    """
+    batch = decode_batch(learned.value)
+    revisions = revisions_of(learned, batch, store_reader)
+    is_exact = len(revisions) - revisions.count(0) == learned.command_count
+    actions = list(hiding(batch, revisions, lambda each: each in erased or (is_exact and not each)))
+    mark = actions.pop() if purge_mark(batch) is not None else Trim(1, first_id_revision=1)
+    actions.append(replace(mark, chosen_checksum=0))
+    return marked_as_reduced(encode_batch(batch.ballot, tuple(actions), batch.timestamp, batch.time))
