@@ -11,6 +11,7 @@ Components
     database        writes records to SQLite, and reads rows
     bulk            inserts many small rows with few statements
     space           returns a database's free pages to the file system
+    rebuild         overwrites a database with a copy of its rows, for a wipe
     schema          one table per record type, and a checksum in every row
     totals          the sum of each table's checksums, which reveals a stale page
     checks          checks rows when the store is opened, when they are read, and in the background

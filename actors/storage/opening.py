@@ -24,6 +24,7 @@ from redpaxos.actors.storage.files import HeldFiles, create_directory, move_dura
 from redpaxos.actors.storage.guard import Guard
 from redpaxos.actors.storage.id_loading import load_ids
 from redpaxos.actors.storage.journal import create_journal, read_journal
+from redpaxos.actors.storage.rebuild import remove_copy
 from redpaxos.actors.storage.space import ENABLE_SHRINKING
 from redpaxos.paxos.errors import Diagnosis, Remedy
 from redpaxos.paxos.storage.formats import KNOWN_RELEASES, RELEASE, release_of_store, store_format
@@ -79,6 +80,7 @@ def open_database(
         try:
             page_bytes = schema.JOURNALED_PAGE_BYTES if journal_bytes else schema.PAGE_BYTES
             _create_if_missing(path, cluster, node, guard, page_bytes)
+            remove_copy(path)
             _check_header(path)
             _check_log(path, guard)
             connection = _connect_to_existing(path, JOURNALED_CHECKPOINT_BYTES if journal_bytes else CHECKPOINT_BYTES)

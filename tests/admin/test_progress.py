@@ -53,7 +53,7 @@ def test_a_member_that_was_down_shows_its_progress_too():
         ({}, [], "or trim the log"),
         ({"undeleted_entries": 5000}, ["n1 deletes trimmed entries: 5,000 left"], "wait while it deletes"),
         ({"returning_bytes": 10**8}, ["n1 returns free space to the file system: 100 MB left"], "wait while it"),
-        ({"unreturnable_bytes": 0}, [], "trim the log and then replace the node"),
+        ({"unreturnable_bytes": 0}, [], "trim the log and then run redpaxos log wipe"),
         ({"unreturnable_bytes": 10**9}, [], "new entries reuse the 1,000 MB"),
     ],
 )
