@@ -9,5 +9,6 @@ active_groups    a cache of the role groups of decrees
 node_events      events from the roles that affect the whole node
 rollback_driver  executes the effects of the rollback detector
 scrub_driver     runs the background check and the repair of the store
+wipe_driver      takes the store through the steps of a wipe
 shrinker         decides when the store returns its free space to the file system
 """

@@ -22,6 +22,7 @@ from redpaxos.channels.sequence_numbers import DuplicateFilter
 from redpaxos.paxos.effects import Send
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.membership.non_members import NonMembers
 from redpaxos.paxos.membership.peers import EnvelopeRejectedError, Peers
 from redpaxos.paxos.messages.codec import AskOriginal, Envelope, GroupMessage
 from redpaxos.paxos.messages.repeats import FrameReader
@@ -55,6 +56,8 @@ class FrameChecks:
         self._known_senders = known_senders
         self._detector = detector
         self._rollback_driver = rollback_driver
+        self._lists_non_members = wiring.lists_non_members
+        self.non_members = NonMembers(wiring.context, wiring.storage)
         self.duplicate_filter = DuplicateFilter()
         self.loopback = LoopbackCheck(self._node, wiring.clock)
         self.reader = FrameReader(wiring.codec)
@@ -86,6 +89,8 @@ class FrameChecks:
         """Return whether the frame can be passed to the roles now. Errors from Peers and the detector propagate."""
         # The store is checked first. A new store numbers its frames from 1, and these must not count as duplicates.
         self._outbox.records += self._peers.check_envelope(channel, envelope)
+        if self._lists_non_members:
+            self._outbox.records += self.non_members.note(envelope)
         if not self.loopback.is_confirmed:
             self.check_loopback(channel, envelope.source)
         if envelope.source == self._node and not envelope.cluster_id:

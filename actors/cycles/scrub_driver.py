@@ -32,7 +32,12 @@ class ScrubDriver:
         self._repaired = repaired
         self._scrubber = Scrubber(wiring.context, wiring.storage)
         self._repair = Repair(wiring.context, wiring.storage)
-        self._repaired_count = 0
+        self.repaired_count = 0
+
+    @property
+    def has_damage(self) -> bool:
+        """Whether a damaged row is waiting for its repair."""
+        return bool(self._repair.damaged)
 
     def begin(self) -> None:
         """Start the background check."""
@@ -75,7 +80,7 @@ class ScrubDriver:
         """Log a damaged row and start its repair, or log that a row was repaired."""
         line = f"{self._wiring.context.node} {self._store} store: {event}"
         if isinstance(event, DamageRepaired):
-            self._repaired_count += 1
+            self.repaired_count += 1
             self._wiring.host.warn("row_repaired", line)
             if not self._repair.damaged:
                 self._repaired()
@@ -88,7 +93,7 @@ class ScrubDriver:
         age_seconds = self._scrubber.age_seconds
         problems = {
             "damaged_rows": len(self._repair.damaged),
-            "repaired_rows": self._repaired_count,
+            "repaired_rows": self.repaired_count,
             "is_scrub_overdue": self._scrubber.is_overdue,
         }
         age = {} if age_seconds is None else {"scrub_age_seconds": round(age_seconds)}

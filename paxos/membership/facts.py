@@ -18,6 +18,7 @@ name                  value    meaning
 /members/NUMBER       JSON     the members after a change
 /cluster-id           the id   the cluster's id (paxos/storage/cluster_id.py)
 /founder              empty    a node of release 4 or later created this log store (paxos/replica/upgrade.py)
+/non-member/NODE/N    state    whether a wipe must expect this node (non_members.py)
 /release/NUMBER       empty    the cluster version is this release (paxos/storage/formats.py)
 """
 

@@ -10,6 +10,7 @@ rollback_detection  stale and cloned stores
 reads               queries of state machines
 replicas            snapshots and state digests
 repair              copies of chosen values, for a store whose own copy is damaged
+wipes               the steps of a wipe, and each store's progress
 local               messages between the roles of one actor; never sent
 codec               encodes messages as frames
 repeats             shortens an unchanged periodic frame to a few bytes

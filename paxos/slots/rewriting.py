@@ -135,14 +135,13 @@ def _compacted(learned: Learned, tombstones: list[Tombstone], skipped_count: int
 
 
 def without_erased(learned: Learned, erased: Container[int], store_reader: StoreReader) -> bytes:
-    """Return a truncated slot's value in reduced form, without erased values and those that became no entry.
+    """Return a truncated slot's value in reduced form, without the values of these revisions.
 
     The checksum of the chosen value is dropped too, because it would confirm a guess.
     """
     batch = decode_batch(learned.value)
     revisions = revisions_of(learned, batch, store_reader)
-    is_exact = len(revisions) - revisions.count(0) == learned.command_count
-    actions = list(hiding(batch, revisions, lambda each: each in erased or (is_exact and not each)))
+    actions = list(hiding(batch, revisions, erased.__contains__))
     mark = actions.pop() if purge_mark(batch) is not None else Trim(1, first_id_revision=1)
     actions.append(replace(mark, chosen_checksum=0))
     return marked_as_reduced(encode_batch(batch.ballot, tuple(actions), batch.timestamp, batch.time))

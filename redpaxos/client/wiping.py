@@ -1,68 +1,254 @@
-"""Wipe erased values from the nodes' files."""
+"""Wipe erased and trimmed values from the nodes' files.
 
-import secrets
-from collections.abc import Callable
+The client directs the wipe, and each actor takes the steps for its own store (actors/cycles/wipe_driver.py):
+
+1. The client *holds* all stores, which keeps a second wipe from pausing another node at the same time.
+2. It extends the log past every vote, because a vote that was never chosen may also have an erased value.
+3. All stores *clean* their rows: they truncate those slots, and rewrite the ones that remain. From then on, neither a
+   repair nor a catch-up can bring a value back.
+4. One store at a time *rebuilds* its files, each after all others have shown that they are running and caught up.
+
+No step is unsafe if the client ends, and the next wipe simply begins again.
+"""
+
+import time
+import zlib
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
 
+from redpaxos.channels.names import check_name
 from redpaxos.client.erasing import send_erasure
-from redpaxos.errors import NotDoneError, RedpaxosError
-from redpaxos.paxos.ballot import END_SLOT
-from redpaxos.paxos.effects import EVERYONE
-from redpaxos.paxos.messages.wipes import WipeProgress, WipeStores
-from redpaxos.paxos.messages.wire import WireMessage
+from redpaxos.client.wipe_checks import absent_nodes, members_in, why_needed, why_too_few_copies
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.paxos.messages.wipes import WipeStep
 from redpaxos.paxos.releases import ERASE_RELEASE
-from redpaxos.rpc.handles import RollCall
 from redpaxos.rpc.leaders import leads
-from redpaxos.rpc.log_reader import LogReader
 from redpaxos.rpc.thread import ClientThread
+from redpaxos.rpc.wipe_polls import POLL_SECONDS, Heard, Replies, Store, WipePolls
 
-_POLL_SECONDS = 0.25
-_ROLL_CALL_SECONDS = 3.0
+# A node is absent if it does not reply within this time at the start.
+_ROLL_CALL_SECONDS = 5.0
+# After that, the wipe fails if a store or the leader is silent for this long.
+_SILENCE_SECONDS = 30.0
+# Before a store pauses, all others must have replied to one of this many latest polls.
+_FRESH_POLLS = 8
+# A wait is reported after every so many polls.
+_REPORTED_POLLS = 20
 
 
-def wipe(thread: ClientThread, log_reader: LogReader, timeout: float, *, skip_absent: bool) -> list[str]:
-    """Have all stores clean their rows, and then one node after another rebuild its files. Return those nodes."""
-    short = min(timeout, 30.0)
-    thread.require_release(ERASE_RELEASE, "wiping", short)
-    engine = thread.engine
-    end_slot = log_reader.end_slot(node="", needs_quorum=True, timeout=short)
-    # A store cannot repair its last row if that row is truncated, so one more slot must follow.
-    thread.run(send_erasure, engine, (), short)
-    present = RollCall()
-    present.gather(thread, _ROLL_CALL_SECONDS)
-    stores = {(node, "acceptor" if kind == "acceptor" else "log") for node, kind in present.actors}
-    nodes = sorted({node for node, _ in stores})
-    number = secrets.randbits(60)
+def wipe(
+    thread: ClientThread,
+    timeout: float,
+    *,
+    skip_absent: bool,
+    forget: Iterable[str],
+    progress: Callable[[str], object] | None,
+) -> list[str]:
+    """Wipe the stores, and return the names of their nodes."""
+    names = [forget] if isinstance(forget, str) else forget
+    forgotten = tuple(check_name("node", name) for name in names)
+    polls = WipePolls(thread.engine.connection)
+    steps = _Wipe(thread, polls, timeout, progress or (lambda line: None))
+    thread.require_release(ERASE_RELEASE, "wiping", min(timeout, _SILENCE_SECONDS))
+    try:
+        steps.hold_stores(forgotten, skip_absent=skip_absent)
+        steps.extend_log()
+        return steps.rebuild_stores()
+    finally:
+        with suppress(RedpaxosError):
+            thread.post(polls.release)
 
-    async def until(is_done: Callable[[str, WipeProgress], bool], request: WipeStores) -> list[WipeProgress]:
-        done: dict[tuple[str, str], WipeProgress] = {}
 
-        def is_last(node: str, answer: WireMessage) -> bool:
-            if isinstance(answer, WipeProgress) and is_done(node, answer):
-                done[node, answer.store] = answer
-            return stores <= done.keys()
+def _incomplete(reason: str) -> NotDoneError:
+    return NotDoneError(f"the wipe is incomplete, and safe to repeat: {reason}")
 
-        deadline = engine.loop.now + timeout
-        if not await engine.connection.ask(EVERYONE, request, deadline, accept=is_last, repeat_seconds=_POLL_SECONDS):
-            missing = ", ".join(sorted({node for node, _ in stores - done.keys()}))
-            raise NotDoneError(f"the wipe is incomplete: {missing} did not finish within {timeout} s; run it again")
-        return list(done.values())
 
-    # No log reaches END_SLOT, so this request changes nothing.
-    answers = thread.run(until, lambda *_: True, WipeStores(number, END_SLOT))
-    absent = sorted({node for answer in answers for node in answer.nodes}.difference(nodes))
-    if absent and not skip_absent:
-        raise NotDoneError(f"{', '.join(absent)} would keep the erased values: start them, or skip absent nodes")
-    for node in nodes:
-        # Once all rows are clean, no repair can bring a value back. This also shows that the other nodes are running.
-        thread.run(until, lambda _, answer: answer.is_clean, WipeStores(number, end_slot))
-        leader = thread.run(engine.leaders.find, leads, engine.loop.now + short)
-        others = [name for name, kind in sorted(present.actors) if kind == "proposer" and name != node]
-        if leader is not None and leader.node == node and others:
-            with suppress(RedpaxosError):
-                thread.run(engine.leaders.transfer, others[0], short)
-        request = WipeStores(number, end_slot, node)
-        answers = thread.run(until, lambda name, answer: name != node or answer.is_rebuilt, request)
-        if problem := max(answer.problem for answer in answers):
-            raise NotDoneError(f"the wipe is incomplete: {node} {problem}")
-    return nodes
+def _listed(names: Iterable[str]) -> str:
+    return ", ".join(sorted(set(names)))
+
+
+class _Wipe:
+    """The steps of one wipe, which run on the caller's thread."""
+
+    def __init__(self, thread: ClientThread, polls: WipePolls, timeout: float, report: Callable[[str], object]) -> None:
+        self._thread = thread
+        self._polls = polls
+        self._timeout = timeout
+        self._deadline = time.monotonic() + timeout
+        self._report = report
+        self._heard = Heard(0, 0.0, {}, {})
+        self._forgotten: tuple[str, ...] = ()
+        self._end_slot = 0
+        self._members: set[str] = set()
+        # The stores that take part, and those that are done.
+        self._stores: list[Store] = []
+        self._rebuilt: set[Store] = set()
+
+    @property
+    def _replies(self) -> Replies:
+        return {store: self._heard.replies[store] for store in self._stores}
+
+    @property
+    def _request_seconds(self) -> float:
+        return max(POLL_SECONDS, min(_SILENCE_SECONDS, self._deadline - time.monotonic()))
+
+    def hold_stores(self, forgotten: tuple[str, ...], *, skip_absent: bool) -> None:
+        """Hold all running stores, and fail now if the wipe cannot succeed."""
+        replies = self._call_roll(forgotten)
+        self._members = members_in(replies)
+        if kept := set(forgotten) & (self._members | {store.node for store in replies}):
+            raise RejectedError(
+                f"cannot forget {_listed(kept)}: only a stopped node that is no member can be forgotten"
+            )
+        self._forgotten = forgotten
+        absent = absent_nodes(replies).difference(forgotten)
+        if absent and not skip_absent:
+            remedy = "remove a member" if absent <= self._members else "forget a learner or proposer"
+            raise _incomplete(
+                f"{_listed(absent)} did not reply, and would keep the values; start each node, skip absent nodes, or "
+                f"{remedy} whose disk is gone"
+            )
+        if absent:
+            self._report(f"skipping {_listed(absent)}, whose files keep the values")
+        self._stores = sorted(store for store in replies if store.node not in absent)
+        if not self._stores:
+            raise _incomplete("no node replied")
+        self._check_stores()
+        if reason := why_too_few_copies(self._replies):
+            raise _incomplete(reason)
+
+    def _call_roll(self, forgotten: tuple[str, ...]) -> Replies:
+        """Return the replies of the running stores, once no other wipe holds any of them."""
+        until = time.monotonic() + _ROLL_CALL_SECONDS
+        awaited = "the nodes"
+        while True:
+            self._poll("hold", awaited)
+            replies = self._heard.replies
+            absent = absent_nodes(replies).difference(forgotten)
+            if any(reply.stage == "busy" for reply in replies.values()):
+                awaited = "another wipe"
+                self._back_off()
+                until = time.monotonic() + _ROLL_CALL_SECONDS
+            elif (replies and not absent) or time.monotonic() >= until:
+                return replies
+            else:
+                awaited = _listed(absent) or "the nodes"
+
+    def _back_off(self) -> None:
+        """Release the stores for a time that differs between clients, because two wipes may each hold some."""
+        self._thread.post(self._polls.release)
+        share = zlib.crc32(f"{self._heard.poll} {self._thread.name}".encode()) / 2**32
+        self._thread.run(self._thread.engine.loop.sleep, self._heard.now + 4 * POLL_SECONDS * share)
+
+    def extend_log(self) -> None:
+        """Choose the slots to clean, and commit one beyond them, because a truncated last row cannot be repaired."""
+        self._end_slot = max(reply.end_slot for reply in self._replies.values())
+        while self._log_end() <= self._end_slot:
+            self._commit_slot()
+            self._poll("hold", "the leader", awaited_stores=self._stores)
+
+    def _log_end(self) -> int:
+        return max(reply.end_slot for store, reply in self._replies.items() if store.name == "log")
+
+    def _commit_slot(self) -> None:
+        try:
+            self._thread.run(send_erasure, self._thread.engine, (), self._request_seconds)
+        except OutcomeUnknownError as error:
+            raise _incomplete("the cluster commits no writes; redpaxos status shows why") from error
+
+    def rebuild_stores(self) -> list[str]:
+        """Clean all stores, and rebuild one after another. Return their nodes."""
+        nodes = sorted({store.node for store in self._stores})
+        self._report(f"removing the values from the rows of {_listed(nodes)}")
+        self._await_stores()
+        leader = self._leader()
+        # Acceptors have the fewest votes now. The leader comes last, so that the leadership moves only once.
+        order = sorted(self._stores, key=lambda store: (store.name, store.node == leader))
+        while store := next((each for each in order if each not in self._rebuilt), None):
+            self._rebuild(store)
+            self._await_stores()
+        return nodes
+
+    def _rebuild(self, store: Store) -> None:
+        """Request a rebuild once, and wait until the store has finished it, or has shown that it missed the request."""
+        if self._replies[store].kind == "proposer" and not self._replies[store].is_in_memory:
+            self._hand_over(store.node)
+        self._await_stores()
+        if reason := why_needed(store, self._replies):
+            raise _incomplete(reason)
+        size = f"{self._replies[store].used_bytes / 1e6:,.0f} MB"
+        count = f"{len(self._rebuilt) + 1} of {len(self._stores)}"
+        self._report(f"rebuilding the {store.name} store of {store.node} ({size}; {count})")
+        awaited = f"{store.node} (rebuilding)"
+        self._poll("clean", awaited, "/".join(store), [store])
+        request = self._heard.poll
+        while self._replies[store].poll < request:
+            self._poll("clean", awaited, awaited_stores=[store])
+
+    def _leader(self) -> str:
+        found = self._thread.run(self._thread.engine.leaders.find, leads, self._heard.now + self._request_seconds)
+        if found is None:
+            raise _incomplete("the cluster has no leader; redpaxos status shows why")
+        return found.node
+
+    def _hand_over(self, node: str) -> None:
+        """If this node leads, let another one lead."""
+        if self._leader() != node:
+            return
+        for store, reply in self._replies.items():
+            if reply.kind == "proposer" and store.node != node:
+                with suppress(RedpaxosError):
+                    self._thread.run(self._thread.engine.leaders.transfer, store.node, self._request_seconds)
+                    return
+        self._report(f"no other node has taken over from {node}, so writes may wait during its rebuild")
+
+    def _await_stores(self) -> None:
+        """Wait until every store is running and clean, and has the log as it is now."""
+        self._poll("clean", "the nodes", awaited_stores=self._stores)
+        first_poll = self._heard.poll
+        log_end = self._log_end()
+        while True:
+            fresh_poll = max(first_poll, self._heard.poll - _FRESH_POLLS)
+            delays = {store: why for store in self._stores if (why := self._delay_of(store, fresh_poll, log_end))}
+            if not delays:
+                return
+            self._poll("clean", _listed(f"{store.node} ({why})" for store, why in delays.items()))
+            if self._heard.poll % _REPORTED_POLLS == 0 and "truncating" in delays.values():
+                # An acceptor without a replica follows only a leader for which it has voted.
+                self._commit_slot()
+
+    def _delay_of(self, store: Store, fresh_poll: int, log_end: int) -> str:
+        """Return why the wipe must wait for this store, or an empty string."""
+        reply = self._heard.replies[store]
+        if reply.poll < fresh_poll:
+            return "silent"
+        if store.name == "log" and reply.end_slot < log_end:
+            return "catching up"
+        # After a long pause, a node restarts to copy a snapshot. It then reads its rows again, but they are clean.
+        is_rereading = store in self._rebuilt and reply.stage == "rewriting"
+        return "" if reply.stage == "clean" or is_rereading else reply.stage
+
+    def _poll(self, step: WipeStep, awaited: str, rebuilder: str = "", awaited_stores: Collection[Store] = ()) -> None:
+        """Send one request, and fail if the wipe cannot continue. `awaited` describes what it is waiting for."""
+        if time.monotonic() >= self._deadline:
+            raise _incomplete(f"after {self._timeout:g} s, it is still waiting for {awaited}")
+        arguments = step, self._end_slot, rebuilder, self._forgotten, awaited_stores
+        self._heard = self._thread.run(self._polls.poll, *arguments)
+        for store, reply in self._replies.items():
+            if reply.is_rebuilt:
+                self._rebuilt.add(store)
+            elif reply.has_repaired:
+                self._rebuilt.discard(store)
+        self._check_stores()
+        if self._heard.poll % _REPORTED_POLLS == 0 and awaited_stores is not self._stores:
+            self._report(f"waiting for {awaited}")
+
+    def _check_stores(self) -> None:
+        for store, reply in self._replies.items():
+            if reply.problem and store not in self._rebuilt:
+                raise _incomplete(f"{store.node} {reply.problem}")
+            if set(reply.members) != self._members:
+                raise _incomplete(f"{store.node} reports a change of the members")
+            if self._heard.now - self._heard.alive_at[store] > _SILENCE_SECONDS:
+                state = "is held by another wipe" if reply.stage == "busy" else "has stopped replying"
+                raise _incomplete(f"{store.node} {state}")

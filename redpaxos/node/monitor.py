@@ -51,6 +51,13 @@ class ActorStalledError(TimeoutError):
         self.disk_wait_seconds = disk_wait_seconds
 
 
+class ActorRebuildingError(ActorStalledError):
+    """An actor does not report, because it is rebuilding its store for a wipe. The node is alive, but not ready."""
+
+    def __str__(self) -> str:
+        return "it is rebuilding its files for a wipe"
+
+
 class Watched(Protocol):
     """The part of a node that the monitor uses."""
 

@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from redpaxos.errors import RedpaxosError
 from redpaxos.node.metrics import NodeMetrics
-from redpaxos.node.monitor import Monitor
+from redpaxos.node.monitor import ActorRebuildingError, Monitor
 from redpaxos.support.threads import make_thread, start_thread
 
 _FILES = {
@@ -102,6 +102,8 @@ class MonitorServer(socketserver.ThreadingTCPServer):
                     return HTTPStatus.OK, kind, (files("redpaxos.node") / "page" / name).read_bytes()
                 case _:
                     return HTTPStatus.NOT_FOUND, "text/plain", b"there are /, /metrics, /live and /ready\n"
+        except ActorRebuildingError as error:
+            return _verdict("" if path == "/live" else str(error))
         except TimeoutError:
             return _verdict("an actor does not respond: its disk may be stalled")
         except RedpaxosError as error:

@@ -3,16 +3,22 @@
 import click
 
 from redpaxos.cli.commands import client_options
+from redpaxos.cli.exit_codes import say
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_result
 from redpaxos.cli.repeated import CheckedCommand
 
 
 @click.command(cls=CheckedCommand)
-@click.option("--skip-absent", is_flag=True, help="Wipe the running nodes, although others keep the values.")
-@client_options()
-def wipe(*, skip_absent: bool, cluster: Cluster, timeout: float, as_json: bool) -> None:
-    """Remove all erased and trimmed values from the nodes' files. Pauses one node at a time."""
+@click.option("--skip-absent", is_flag=True, help="Wipe the running nodes, although the others keep the values.")
+@click.option("--forget", multiple=True, metavar="NODE", help="Stop expecting this non-member, whose disk is gone.")
+@client_options(timeout=3600.0)
+def wipe(*, skip_absent: bool, forget: tuple[str, ...], cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Remove erased and trimmed values from the nodes' files.
+
+    One node at a time pauses to rebuild its files, and needs twice their size in free disk space. The command is safe
+    to interrupt and to repeat. --timeout limits the whole wipe.
+    """
     with cluster.connect() as client:
-        nodes = client.wipe(skip_absent=skip_absent)
+        nodes = client.wipe(skip_absent=skip_absent, forget=forget, progress=say, timeout=timeout)
     print_result({"wiped": nodes}, f"wiped {', '.join(nodes)}; earlier backups keep the values", as_json=as_json)

@@ -1,0 +1,60 @@
+"""Decide from the stores' replies whether a wipe can succeed, and whether the cluster keeps serving meanwhile."""
+
+from redpaxos.paxos.messages.wipes import store_of
+from redpaxos.paxos.quorum import Quorum, majority
+from redpaxos.rpc.wipe_polls import Replies, Store
+
+# Rebuilding a store up to this size takes about as long as writing a few large votes, and so counts as no pause.
+_BRIEF_BYTES = 4 * 1024 * 1024
+
+
+def members_in(replies: Replies) -> set[str]:
+    """Return the nodes that any store takes for a member."""
+    return {member for reply in replies.values() for member in reply.members}
+
+
+def absent_nodes(replies: Replies) -> set[str]:
+    """Return the known nodes of which a store has not replied."""
+    known = {node for reply in replies.values() for node in reply.non_members}
+    expected = {Store(store.node, store_of(kind)) for store, reply in replies.items() for kind in reply.actors}
+    expected |= {Store(member, "acceptor") for member in members_in(replies)}
+    return (known - {store.node for store in replies}) | {store.node for store in expected - replies.keys()}
+
+
+def why_too_few_copies(replies: Replies) -> str:
+    """Return why the acceptors would never delete their votes (paxos/replica/copies.py), or an empty string."""
+    quorum = _quorum(replies)
+    needs_disks = any(store.name == "acceptor" and not reply.is_in_memory for store, reply in replies.items())
+    logs = {store.node: reply for store, reply in replies.items() if store.name == "log"}
+    copies = {node for node, reply in logs.items() if not (needs_disks and reply.is_in_memory)}
+    # Members rely only on each other if enough of them may have a replica, even if those are absent.
+    unable = {store.node for store in replies} - copies
+    if quorum.members & logs.keys() and len(quorum.members - unable) >= quorum.copy_count:
+        copies &= quorum.members
+    if len(copies) >= quorum.copy_count:
+        return ""
+    return (
+        f"the acceptors keep their votes until {quorum.copy_count} nodes have the log on disk, and only "
+        f"{len(copies)} can ({', '.join(sorted(copies)) or 'none'}): start a learner with a data directory"
+    )
+
+
+def why_needed(store: Store, replies: Replies) -> str:
+    """Return why the cluster cannot do without this store during its rebuild, or an empty string.
+
+    A member keeps voting while it rebuilds its log. A cluster that could never do without the store accepts the pause.
+    """
+    absent = absent_nodes(replies)
+    if not absent or replies[store].used_bytes <= _BRIEF_BYTES:
+        return ""
+    quorum = _quorum(replies)
+    remedy = f"first start {', '.join(sorted(absent))}"
+    if store.name == "acceptor" and 0 < quorum.spare_count <= len(absent & quorum.members):
+        return f"{store.node} cannot pause, because the quorum needs it: {remedy}"
+    if [each for each, reply in replies.items() if reply.kind == "proposer"] == [store]:
+        return f"{store.node} cannot pause, because no other proposer is running: {remedy}"
+    return ""
+
+
+def _quorum(replies: Replies) -> Quorum:
+    return majority(members_in(replies))
