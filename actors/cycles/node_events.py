@@ -39,7 +39,7 @@ _CHANGE_COUNT = 10
 _DamageEvent = local.DamageFound | local.DamageRepaired
 NODE_EVENTS = frozenset(
     (*_TRANSITIONS, local.ReadyToStop, local.ConflictingVotes, local.MembersDecided, local.IdDrawn, local.RunJob)
-) | {local.DamageFound, local.DamageRepaired, local.SnapshotDamaged, local.TrimHeldBack}
+) | {local.DamageFound, local.DamageRepaired, local.SnapshotDamaged, local.TrimHeldBack, local.Erased}
 """The types of the local messages that affect the node."""
 
 
@@ -79,6 +79,8 @@ class NodeEvents:
                 self._wiring.host.warn("snapshot_damaged", f"{self._actor_name}: {message}")
             elif isinstance(message, local.TrimHeldBack):
                 self._wiring.host.warn("trim_held_back", f"{self._actor_name}: {message}")
+            elif isinstance(message, local.Erased) and message.revisions:
+                self._wiring.host.trace("erased", f"{self._actor_name} {group}: {message}")
             elif isinstance(message, local.ReadyToStop):
                 self._has_retired = True
             elif isinstance(message, local.MembersDecided):

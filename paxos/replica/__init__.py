@@ -13,6 +13,8 @@ session_leases     reports live sessions to the leader
 consistency_check  detects replicas whose state or log differs from the majority
 state_check        verifies the keys and classes in memory against their checksums, in the background
 upgrade            finalizes the upgrade to a later release
+erasures           the set of erased revisions
+erasure_barrier    tracks whether the replica may lack an erasure, and so must send no value
 purge              reclaims the space of trimmed entries
 backup_holds       pauses the purge while a backup reads the log of its moment
 reducer            drops refused commands and operations from the truncated slots that have entries

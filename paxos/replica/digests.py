@@ -73,6 +73,10 @@ class Digests:
             # Hash the results one at a time, because together they may be large.
             self.of_results = zlib.crc32(b"".join((client.encode(), *compared)), self.of_results)
 
+    def add_erasures(self, digest: int) -> None:
+        """Add the digest of all erased revisions to the running digest, as the result of an erasure."""
+        self.of_results = zlib.crc32(b"%d" % digest, self.of_results)
+
     def add_slot(self, learned: Learned, batch: Batch) -> None:
         """Add a slot's entries to the running hash of the log, before the slot is executed.
 

@@ -14,6 +14,7 @@ retention          trims old entries from the log, on request or according to th
 retention_poll     asks the nodes that can lead for their retention settings
 byte_limit         measures which entries `retention_bytes` keeps
 trim_notices       limits the rate at which trims are logged
+erasing            erases the values of entries
 decree_fast_path   decides an uncontested decree in fewer steps
 operations         proposes state machine operations within a session
 classes            runs the calls and reads of replicated classes

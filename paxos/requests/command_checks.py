@@ -8,7 +8,7 @@ from redpaxos.paxos.published.json_text import check_stored_json
 from redpaxos.paxos.published.parsing import check_id
 from redpaxos.paxos.published.streams import check_parts
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.values import Append, Command, Entry, LogCommand, Part
+from redpaxos.paxos.values import ERASED, Append, Command, Entry, LogCommand, Part
 
 
 def has_values(command: LogCommand, entries: Sequence[Entry]) -> bool:
@@ -37,7 +37,7 @@ def value_bytes_of(command: LogCommand) -> int:
     return len(command.value) if isinstance(command, Command) else sum(map(len, command.values))
 
 
-def rejection_reason(command: LogCommand, settings: Settings) -> str:
+def rejection_reason(command: LogCommand, settings: Settings, *, allows_erased: bool = False) -> str:
     """Return why a command can never be proposed, or an empty string."""
     if (size_bytes := value_bytes_of(command)) > settings.value_bytes:
         subject = "the value has" if len(command.values) == 1 else "together, the values have"
@@ -48,7 +48,8 @@ def rejection_reason(command: LogCommand, settings: Settings) -> str:
             check_id(command.after)
             check_parts(command)
         for value in command.values:
-            check_stored_json(value)  # Restored commands are validated here too.
+            if value != ERASED or not allows_erased:
+                check_stored_json(value)  # Restored commands are validated here too.
     except MalformedError as error:
         return str(error)
     return ""

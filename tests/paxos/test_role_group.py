@@ -24,6 +24,7 @@ from redpaxos.paxos.published.announcements import JsonAnnouncer
 from redpaxos.paxos.replica.compaction import Compaction
 from redpaxos.paxos.replica.completeness import Completeness
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
+from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
 from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource
@@ -33,6 +34,7 @@ from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource, VoteSource
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decrees import DecreeHandler, DecreeLister
+from redpaxos.paxos.requests.erasing import EraseHandler
 from redpaxos.paxos.requests.id_lookups import IdLookupHandler
 from redpaxos.paxos.requests.json_reads import JsonReadHandler
 from redpaxos.paxos.requests.key_expiry import KeyExpiry
@@ -156,6 +158,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
     assert kinds(assemble_acceptor(context(), DECREE, empty_store())) == [Acceptor]
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [
         *learning,
+        ErasureBarrier,
         Follower,
         RestoreGate,
         WatchTrigger,
@@ -176,6 +179,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
     ]
     assert kinds(assemble_learner(context(), DECREE, empty_store())) == learning
     leading = [
+        ErasureBarrier,
         OperationHandler,
         DecisionBroadcaster,
         LogProposer,
@@ -203,6 +207,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         KeyExpiry,
         Compaction,
         JsonReadHandler,
+        EraseHandler,
         Transferee,
         LeadershipTransfer,
         ConsistencyCheck,

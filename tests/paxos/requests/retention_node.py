@@ -14,12 +14,14 @@ from redpaxos.paxos.messages.wire import (
     AskChosen,
     AskReport,
     Echo,
+    Heartbeat,
     Outcome,
     Promise,
     ReadLog,
     Report,
     Submit,
 )
+from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings, shared_values
@@ -76,6 +78,8 @@ class Node:
                     self.receive(report(self.context.settings), acceptor)
 
     def read(self, revision):
+        # A starting node would wait for a heartbeat.
+        self.roles.role(ErasureBarrier).handle("p1", Heartbeat(FIRST, 0))
         (page,) = self.receive(ReadLog(7, revision), "c")
         return page if isinstance(page, LogStart) else [(entry.revision, entry.id) for entry in page.entries]
 

@@ -1,0 +1,96 @@
+"""Tracks whether a replica may lack an erasure, in which case its node must send no value to a client.
+
+Each heartbeat names the slot of the last erasure. A replica is *behind* until it has executed that slot. A replica
+without state executes nothing, so it stays behind until the node restarts with a snapshot.
+
+A replica that is *starting* may have missed an erasure while its node was down. It waits for a heartbeat, or until it
+leads and has executed the slots of earlier leaders. That wait is short, because reads must also work without a quorum.
+"""
+
+from operator import attrgetter
+from typing import assert_never, get_args
+
+from redpaxos.paxos.ballot import END_SLOT
+from redpaxos.paxos.context import CycleTime
+from redpaxos.paxos.effects import NOTHING, Effects
+from redpaxos.paxos.messages.local import Begin, Elected, Erased, Executed, Expired
+from redpaxos.paxos.messages.wire import Heartbeat
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.values import ERASED, Entry
+
+ErasureBarrierMessage = Begin | Heartbeat | Elected | Erased | Expired
+
+_WAIT_MILLISECONDS = 2000
+_value_of = attrgetter("value")
+
+
+class ErasureBarrier:
+    """Tells the roles that send entries which values to hide, and when to send none."""
+
+    handles = get_args(ErasureBarrierMessage)
+
+    def __init__(self, replica: Replica, time: CycleTime) -> None:
+        self._replica = replica
+        self._time = time
+        self.erasures = replica.executor.erasures
+        self.is_behind = False
+        # The slot after the last erasure that this node has heard of.
+        self.required_end = 0
+        # The slots of earlier leaders end here; END_SLOT until this node is elected.
+        self._ready_slot = END_SLOT
+        self._heartbeat_at_milliseconds = 0
+        self._awaits_leader = False
+        # When that wait ends. Begin cannot set this, because its cycle has read the clock before a long replay.
+        self._deadline_milliseconds: int | None = None
+
+    def handle(self, source: str, message: ErasureBarrierMessage) -> Effects:
+        """Note what the leader or the replica knows about erasures."""
+        match message:
+            case Begin():
+                self._awaits_leader = True
+            case Heartbeat():
+                self._heartbeat_at_milliseconds = self._time.milliseconds
+                if message.erased_end is not None:
+                    self._awaits_leader = False
+                    self.required_end = max(self.required_end, message.erased_end)
+            case Elected():
+                self._ready_slot = message.free_slot
+            case Erased():
+                if self._replica.is_without_state and message.revisions:
+                    self.required_end = END_SLOT
+            case Expired():
+                self._awaits_leader = self._awaits_leader and self.is_starting()
+            case _:
+                assert_never(message)
+        self.is_behind = self.erasures.end_slot < self.required_end
+        return NOTHING
+
+    def is_closed(self) -> bool:
+        """Return whether the node must send no stored value."""
+        return self.is_behind or (self._awaits_leader and self.is_starting())
+
+    def is_starting(self) -> bool:
+        """Return whether the replica still waits to hear which erasures it has missed."""
+        if self._deadline_milliseconds is None:
+            self._deadline_milliseconds = self._time.milliseconds + _WAIT_MILLISECONDS
+        is_early = self._time.milliseconds < self._deadline_milliseconds
+        return self._awaits_leader and is_early and self._replica.next_slot < self._ready_slot
+
+    def has_leader(self) -> bool:
+        """Return whether a replica that is behind has had a recent heartbeat, and so can expect to catch up."""
+        return self._time.milliseconds < self._heartbeat_at_milliseconds + _WAIT_MILLISECONDS
+
+    def visible(self, executed: Executed) -> tuple[Entry, ...]:
+        """Return the new entries that may be announced.
+
+        An import appends erased entries, and a node that catches up may know of an erasure in a later slot.
+        """
+        if self.is_behind:
+            return ()
+        if self.erasures.end_slot <= executed.slot and ERASED not in map(_value_of, executed.entries):
+            return executed.entries
+        return tuple(entry for entry in self.erasures.hide(executed.entries) if entry.value != ERASED)
+
+    def erased_end(self) -> int | None:
+        """Return that field of this node's heartbeats."""
+        return self.erasures.end_slot if self._replica.next_slot >= self._ready_slot else None
