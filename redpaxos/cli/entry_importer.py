@@ -28,10 +28,12 @@ from msgspec import Struct
 from redpaxos.cli.entry_lines import EntryLine
 from redpaxos.cli.exit_codes import say
 from redpaxos.cli.imports import Totals
+from redpaxos.client.erasing import erase_existing
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind
+from redpaxos.paxos.releases import ERASE_RELEASE
 from redpaxos.paxos.slots.placeholders import trimmed_values
-from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry, Part
+from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, MAX_VALUE_COUNT, Append, Entry, Part
 from redpaxos.rpc.chains import submit_chain
 from redpaxos.rpc.commands import is_same_json
 from redpaxos.rpc.import_record import ImportRecord
@@ -42,6 +44,7 @@ _CHAIN_LINE_COUNT = 2 * MAX_VALUE_COUNT
 _CHAIN_BYTES = 512 * 1024
 # How long a group waits for more lines from a pipe. Ending it at every pause would cost a round trip for few lines.
 _LINGER_SECONDS = 0.5
+_ERASED_VALUES = (ERASED, ERASED_IN_OUTCOME)
 
 
 class _Plan(Struct, gc=False):
@@ -122,6 +125,8 @@ class EntryImporter(Totals):
         if line.id and line.id.startswith(self._generated_prefix):
             # An import of the same name generated this id, and this one may generate it for another line.
             line.id = None
+        if line.erased:
+            self._thread.require_release(ERASE_RELEASE, f"the erased entry in line {number}", self._timeout)
         if line.time is not None:
             self._say_once("time", "the lines' times are not imported: to keep one, put it into its entry's value")
         self._lines.append(line)
@@ -153,7 +158,21 @@ class EntryImporter(Totals):
             outcomes = self._thread.run(submit_chain, self._thread.engine, chain, self._timeout)
             if revisions := [outcome.entries[0].revision for outcome in outcomes if outcome.entries]:
                 self._thread.run(self._record.include, min(revisions))
+            self._record_erasures(chain, outcomes)
             self._confirm(chain, outcomes, is_final=is_final)
+
+    def _record_erasures(self, chain: list[Append], outcomes: list[Outcome]) -> None:
+        """Record in the replicas which of the imported entries are erased, because backups depend on that."""
+        revisions = []
+        for append, outcome in zip(chain, outcomes, strict=False):
+            for value, entry in zip(append.values, outcome.entries, strict=False):
+                if entry.value not in _ERASED_VALUES:
+                    continue
+                if value == ERASED:
+                    revisions.append(entry.revision)
+                elif value != entry.value:
+                    self._say_once("erased", f"revision {entry.revision} is erased, so its line cannot be compared")
+        erase_existing(self._thread, revisions, self._timeout)
 
     def _next_chain(self, *, keeps_last: bool, is_final: bool) -> list[Append]:
         chain: dict[str, Append] = {}
@@ -297,4 +316,6 @@ def _differing(lines: list[EntryLine], entries: tuple[Entry, ...]) -> range | No
 
 
 def _is_same(text: bytes, stored: bytes) -> bool:
-    return is_same_json(text, stored) or trimmed_values([text]) == (stored,)
+    if stored in _ERASED_VALUES:
+        return True
+    return (text != ERASED and is_same_json(text, stored)) or trimmed_values([text]) == (stored,)

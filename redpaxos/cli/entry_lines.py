@@ -12,14 +12,15 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.published.json_text import check_json, why_not_json
 from redpaxos.paxos.published.parsing import check_id
 from redpaxos.paxos.published.streams import END_VERSION, STREAM_CHARACTERS
-from redpaxos.paxos.values import MAX_VALUE_COUNT
+from redpaxos.paxos.values import ERASED, MAX_VALUE_COUNT
 from redpaxos.support.text import shortened
 
 
 class EntryLine(Struct, forbid_unknown_fields=True, gc=False):
     """One entry. An unknown field is an error, because it may be a misspelled stream, or data that would be lost."""
 
-    value: Raw
+    # Only an erased entry may omit the value, which then becomes the placeholder.
+    value: Raw = Raw()
     stream: Annotated[str, Meta(max_length=STREAM_CHARACTERS)] | None = None
     version: Annotated[int, Meta(ge=0, lt=END_VERSION)] | None = None
     id: str | None = None
@@ -31,6 +32,7 @@ class EntryLine(Struct, forbid_unknown_fields=True, gc=False):
     revision: Any = None
     ballot: Any = None
     time: Any = None
+    erased: bool | None = None
 
 
 # Other tools export a version as 1.0 or "1".
@@ -51,10 +53,22 @@ def looks_exported(text: Raw) -> bool:
     return bool(line.stream or line.revision)
 
 
+def _complete_value(line: EntryLine) -> None:
+    """Validate a line's value, or give an erased line the placeholder."""
+    if line.erased:
+        if line.value:
+            raise RejectedError("an erased entry cannot have a value")
+        line.value = Raw(ERASED)
+    elif line.value:
+        check_json(bytes(line.value))
+    else:
+        raise msgspec.ValidationError("Object missing required field `value`")
+
+
 def _parse(text: bytes) -> EntryLine:
     try:
         line = _decode(text)
-        check_json(bytes(line.value))
+        _complete_value(line)
         if line.id:
             check_id(line.id)
     except msgspec.ValidationError as error:

@@ -41,6 +41,11 @@ class Entry(Extensible, frozen=True, array_like=True):
         """Return the entry's position in its stream, or 0."""
         return as_stored(self).version
 
+    @extra_property
+    def is_erased(self) -> bool:
+        """Return whether the value was erased, in which case `value` is `<erased>`, which is not JSON."""
+        return self.value == values.ERASED
+
     if not TYPE_CHECKING:
 
         @property

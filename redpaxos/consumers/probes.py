@@ -9,7 +9,7 @@ from redpaxos.consumers.shares import Share
 from redpaxos.consumers.waiting import alarm, cancel
 from redpaxos.errors import TrimmedError
 from redpaxos.paxos.machines.kv.consumers import Record, Straggler
-from redpaxos.paxos.values import Entry
+from redpaxos.paxos.values import ERASED, Entry
 from redpaxos.rpc.futures import Reply
 
 
@@ -42,7 +42,8 @@ class Probes:
         reader = self._job.new_reader()
         for revision in sorted(each.position for each in parked if is_safe_to_repeat(each.error)):
             with suppress(TrimmedError):  # The stream stays parked, and `consumer ls` reports the trim.
-                self.waiting.extend(reader.log(revision, prefix="", since=0, limit=1, follow=False))
+                entries = reader.log(revision, prefix="", since=0, limit=1, follow=False)
+                self.waiting.extend(entry for entry in entries if entry.value != ERASED)
         cancel(self._job.keys.thread, self.alarm)
         self.alarm = Reply()
         self._owes_round = False

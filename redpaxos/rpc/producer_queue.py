@@ -27,7 +27,7 @@ from redpaxos.decisions import Decision
 from redpaxos.errors import CLOSED, ConflictError, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
-from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Entry, Part
+from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, MAX_VALUE_COUNT, Append, Entry, Part
 from redpaxos.rpc.commands import feature_of, is_same_json, to_decision
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.engine import Engine
@@ -313,6 +313,8 @@ class ProducerQueue:
             if not self.values:
                 await self._await_value(math.inf)
             text = self.values[0].text
+            if entry.value == ERASED_IN_OUTCOME:
+                raise self._id_used("the erased value number", replace(entry, value=ERASED))
             is_same = is_same_json(text, entry.value)
             if not is_same and entry.value != trimmed_value(text):
                 raise self._id_used("a different value number", entry)

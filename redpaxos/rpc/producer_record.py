@@ -47,7 +47,7 @@ from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.releases import APPEND_RELEASE, RECORD_RELEASE
 from redpaxos.paxos.settings import CALL_SETTINGS, Settings
 from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value
-from redpaxos.paxos.values import Append, Entry
+from redpaxos.paxos.values import ERASED_IN_OUTCOME, Append, Entry
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
@@ -350,7 +350,7 @@ class ProducerRecord:
         while entries := await self.find_batch(last.count):
             digest = None if has_joint_digest(entries) else last.digest
             for entry in entries:
-                digest = next_digest(digest, entry.value)
+                digest = None if entry.value == ERASED_IN_OUTCOME else next_digest(digest, entry.value)
             self.stream = entries[0].stream
             last = checkpoint_of(entries, last.count + len(entries), digest)
             self._insert(last)

@@ -45,6 +45,7 @@ from redpaxos.paxos.values import (
     Command,
     Compact,
     DigestRequest,
+    Erase,
     ExpireSession,
     MajorityDigest,
     OpenSession,
@@ -52,6 +53,7 @@ from redpaxos.paxos.values import (
     Tick,
     Trim,
     Upgrade,
+    describe_revisions,
 )
 
 DescribeOperation = Callable[[str, bytes], str]
@@ -287,6 +289,8 @@ def _action(action: Action, operation: DescribeOperation | None = None) -> str:
             return f"majority digest of slot {action.slot}"
         case Trim(first_revision):
             return f"trim before {first_revision}"
+        case Erase(revisions):
+            return f"erase {describe_revisions(revisions)}"
         case Tick():
             return "tick"
         case Compact(first_revision):

@@ -60,6 +60,8 @@ def require_usable(predecessor: Predecessor, state: State) -> None:
     is_ahead = former.slot > moment.slot or former.log_revision >= moment.end_revision
     if is_ahead or state.time_of(former.log_revision) not in (0, former.last_time):
         raise NoPredecessorError(f"{name} has writes that the cluster lacks")
+    if former.erased_count != moment.erased_count:
+        raise NoPredecessorError(f"entries were erased after {name}")
 
 
 def find_predecessor(listing: Listing, cluster_id: str, slot: int) -> Predecessor:

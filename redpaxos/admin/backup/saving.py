@@ -9,10 +9,13 @@ from typing import BinaryIO
 import msgspec
 
 from redpaxos.admin.backup.file import (
+    ERASED_FORMAT,
+    ERASED_TEXT,
     MACHINES_FORMAT,
     PLAIN_FORMAT,
     SPARSE_FORMAT,
     BackupFile,
+    EntryRecord,
     Header,
     MachineRecord,
     Record,
@@ -58,10 +61,12 @@ def save(
         require_usable(predecessor, state)
     streams = state.streams(progress)
     images = state.images()
-    is_sparse = bool(streams or predecessor) or state.has_many_needless_entries()
+    has_erased = moment.last_erased_revision >= moment.first_revision
+    sparse_format = ERASED_FORMAT if has_erased else SPARSE_FORMAT
+    is_sparse = bool(streams or predecessor or has_erased) or state.has_many_needless_entries()
     dense_format = MACHINES_FORMAT if images else PLAIN_FORMAT
     header = Header(
-        format=SPARSE_FORMAT if is_sparse else dense_format,
+        format=sparse_format if is_sparse else dense_format,
         release=RELEASE,
         cluster=cluster,
         node=state.node,
@@ -79,6 +84,7 @@ def save(
         voters=state.voters,
         votes_left_out=state.votes_left_out,
         last_time=moment.last_time,
+        erased_count=moment.erased_count,
     )
     if predecessor is not None:
         header = predecessor.continued_by(header)
@@ -88,12 +94,13 @@ def save(
             f"{', '.join(header.machines_left_out)}. {_why_left_out(state)}; "
             "or save the rest with --allow-missing-machines"
         )
+    entries = state.sparse_entries() if is_sparse else state.entries()
     records: Iterator[Record] = chain(
         [header],
         tracked(state.saved_keys(), progress, "saving keys", moment.key_count),
         tracked(_pieces(images), progress, "saving state machine chunks"),
         streams,
-        tracked(state.sparse_entries() if is_sparse else state.entries(), progress, "saving log entries"),
+        tracked(entries if header.format > SPARSE_FORMAT else _unerased(entries), progress, "saving log entries"),
         tracked(state.decrees(), progress, "saving decrees"),
         [state.summary],
     )
@@ -104,6 +111,17 @@ def save(
     else:
         write_file(target, records, lambda: check_replaceable(target, header, state.summary))
     return header, state.summary
+
+
+def _unerased(entries: Iterator[EntryRecord]) -> Iterator[EntryRecord]:
+    """Yield the entries for a file whose header has a format without erased entries, or raise NotDoneError."""
+    for entry in entries:
+        if entry.json == ERASED_TEXT:
+            raise NotDoneError(
+                f"revision {entry.revision} was erased during the backup: try again. "
+                "If it comes from an interrupted import, finish that first"
+            )
+        yield entry
 
 
 def _why_left_out(state: State) -> str:

@@ -1,0 +1,55 @@
+"""`redpaxos log erase`."""
+
+import sys
+
+import click
+
+from redpaxos.cli.commands import client_options
+from redpaxos.cli.exit_codes import ExitCode, say
+from redpaxos.cli.options import Cluster, Position, StreamName
+from redpaxos.cli.output import print_result
+from redpaxos.cli.repeated import CheckedCommand
+
+
+@click.command(cls=CheckedCommand)
+@click.argument("revisions", nargs=-1, type=Position(), metavar="[REVISION]...")
+@click.option("--stream", type=StreamName(), metavar="NAME", help="Erase the entries of this stream.")
+@click.option("--before", type=Position("version"), metavar="VERSION", help="The stream's first version to keep.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation in a terminal.")
+@client_options()
+def erase(
+    *,
+    revisions: tuple[int, ...],
+    stream: str | None,
+    before: int | None,
+    yes: bool,
+    cluster: Cluster,
+    timeout: float,
+    as_json: bool,
+) -> ExitCode | None:
+    """Permanently erase the values of entries, or of a stream.
+
+    The entries keep their revisions, versions and ids. The values stay in the nodes' files until `log wipe`.
+    """
+    from redpaxos.client.stream import unerased_revisions
+    from redpaxos.errors import RejectedError
+
+    if bool(revisions) == (stream is not None) or (before is not None and stream is None):
+        raise click.UsageError("give either revisions, or --stream and optionally --before")
+    with cluster.connect() as client:
+        if stream is None:
+            selected = sorted(set(revisions))
+        elif client.stream(stream).last_version(needs_quorum=True, timeout=timeout):
+            selected = unerased_revisions(client.stream(stream), before, timeout)
+        else:
+            raise RejectedError(f"there is no stream {stream!r}: redpaxos log streams lists them")
+        subject = "1 entry" if len(selected) == 1 else f"{len(selected)} entries"
+        subject += f" of stream {stream!r}" if stream else ""
+        must_ask = selected and not yes and sys.stdin.isatty() and sys.stderr.isatty()
+        if must_ask and not click.confirm(f"Permanently erase {subject}?", err=True):
+            say("nothing was erased")
+            return ExitCode.NO
+        client.erase(selected, timeout=timeout)
+    text = f"erased {subject}; redpaxos log wipe removes erased values from the nodes' files"
+    print_result({"erased": len(selected)}, text, as_json=as_json)
+    return None
