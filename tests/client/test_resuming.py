@@ -101,6 +101,16 @@ def test_a_client_with_an_empty_id_warns_if_its_first_read_resumes(nodes, caplog
     assert caplog.text.count(EMPTY) == count
 
 
+@pytest.mark.parametrize(("cluster_id", "count"), [("", 1), (None, 0)])
+def test_a_client_of_the_default_test_cluster_warns_about_an_empty_id_too(caplog, cluster_id, count):
+    with LocalCluster("memory", members=["n1"]) as default:
+        default.make_default()
+        client = redpaxos.connect(cluster_id=cluster_id, timeout=60)
+        client.propose_many([1, 2])
+        assert [entry.value for entry in client.log(2)] == [2]
+    assert caplog.text.count(EMPTY) == count
+
+
 def test_a_subscription_that_resumes_with_an_empty_id_warns(redpaxos_network, caplog):
     learner = Learner.start(redpaxos_network, 1, [1])
     for start, cluster_id, count in [(None, "", 0), (1, "", 0), (2, None, 0), (2, "", 1)]:

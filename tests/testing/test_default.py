@@ -71,12 +71,13 @@ def test_a_redirected_client_keeps_its_timeout_and_cluster_id_and_can_be_cut_off
 
 
 def test_shared_clients_follow_the_default_from_test_to_test():
+    lock = Lock(fakeredis.FakeRedis(), "invoices", timeout=SECONDS)  # As if created at import time.
     for _ in range(2):
         with one_node() as nodes:
             nodes.make_default()
             assert client_of(None).propose("blue", timeout=SECONDS).revision == 1
             assert client_of(connect).propose("red", timeout=SECONDS).revision == 2
-            with Lock(fakeredis.FakeRedis(), "invoices", timeout=SECONDS):
+            with lock:
                 assert not nodes.connect(timeout=SECONDS).lock("invoices").acquire(blocking=False)
 
 
