@@ -8,6 +8,7 @@ from typing import Any
 
 from redpaxos.admin.health import Health
 from redpaxos.channels.names import Channels
+from redpaxos.rpc.json_checks import AdvisingEncoder
 from redpaxos.support.durations import to_seconds
 from redpaxos.transport.base import Transport
 
@@ -29,7 +30,8 @@ class JsonChannels:
 
     def publish(self, proposal: Any) -> None:
         """Publish a proposal as JSON."""
-        self._transport.publish(self._channels.json_channel("propose"), json.dumps(proposal).encode())
+        payload = json.dumps(proposal, cls=AdvisingEncoder).encode()
+        self._transport.publish(self._channels.json_channel("propose"), payload)
 
     def take(self, kind: str, timeout: float | timedelta, health: Callable[[], Health]) -> Any:
         """Return the next message of the channel `kind`, decoded. Raises TimeoutError with the cluster's health."""

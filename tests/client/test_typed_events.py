@@ -62,3 +62,9 @@ def test_a_model_is_a_batch_only_if_it_defines_its_own_iteration(redpaxos_cluste
         redpaxos_cluster.propose_many(Placed(item="tea"))
     redpaxos_cluster.propose_many(Items(["tea", "cake"]))
     assert [entry.value for entry in redpaxos_cluster.log()] == ["tea", "cake"]
+
+
+@pytest.mark.parametrize("redpaxos_transport", ["memory"])
+def test_a_fixture_names_the_conversion_of_a_published_model(redpaxos_network):
+    with pytest.raises(TypeError, match=MODEL_DUMP):
+        redpaxos_network.publish({"value": Model(**VALUES)})
