@@ -56,6 +56,13 @@ def test_only_one_of_several_concurrent_changes_succeeds(http):
     assert sorted(response.status_code for response in responses) == [200, 409, 409, 409]
 
 
+def test_a_bad_event_does_not_delay_other_orders(http, redpaxos_nodes):
+    redpaxos_nodes.connect().stream("order/6").append({"type": "unknown"})
+    post(http, PLACED, "a")
+    post(http, PAID, "b")
+    wait_for_orders(http, [PAID_ORDER])
+
+
 def test_the_projection_ignores_repeated_entries(redpaxos_cluster, tmp_path):
     entries = redpaxos_cluster.stream("order/7").append(PLACED, PAID)
     projection = Projection(tmp_path / "orders.sqlite3", redpaxos_cluster.cluster_id)
