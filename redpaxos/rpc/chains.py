@@ -13,7 +13,6 @@ from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import leads
 
 _FIRST_ATTEMPT_SECONDS = 1.0
-_MAX_ATTEMPT_SECONDS = 4.0
 _SETTLED = (OutcomeKind.DONE, OutcomeKind.CONFLICT, OutcomeKind.REJECTED)
 
 
@@ -35,7 +34,9 @@ async def submit_chain(engine: Engine, appends: Sequence[Append], timeout: float
         if settled := list(takewhile(lambda outcome: outcome.kind in _SETTLED, outcomes)):
             return settled
         engine.leaders.suspect(leader)
-        seconds = min(2 * seconds, _MAX_ATTEMPT_SECONDS)
+        if not outcomes:
+            # Late answers are ignored, so with any upper bound a slow leader could answer every attempt in vain.
+            seconds *= 2
         await loop.sleep(min(deadline, loop.now + PAUSE_SECONDS))
     raise engine.connection.unknown_outcome(f"no answer within {timeout} s", appends[0].id)
 
