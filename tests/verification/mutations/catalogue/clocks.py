@@ -1,4 +1,4 @@
-"""Mutants for the comparison of the wall clocks. The simulator catches all of them."""
+"""Mutants for the comparison of the wall clocks."""
 
 from tests.verification.mutations.mutant import Mutant
 
@@ -75,9 +75,8 @@ MUTANTS = (
         "MajorityClock._read_own_offset",
         "self._cap_readings(offset, offset)",
         "pass",
-        "a correction of all clocks is followed",
-        f"{FOLLOWED}[correction]",
-        "entry times",
+        "a correction of all clocks is followed, even if no new reading arrives in time",
+        "tests/paxos/consensus/test_majority_clock.py::test_a_jump_back_is_followed_until_a_majority_contradicts_it",
     ),
     Mutant(
         "a leader whose clock is set does not poll",
