@@ -80,14 +80,22 @@ def run_checked(seed: int) -> tuple[Result, Counter[str]]:
     """Run a seed, and check each reduced slot that is written. Count those slots by the name of their record."""
     simulation = Simulation(plan_with_reduced_slots(seed))
     invariants = simulation.invariants
-    written = invariants.written
+    written, durable = invariants.written, invariants.durable
     counts: Counter[str] = Counter()
     truncated: Counter[str] = Counter()
 
-    def check(disk: Disk, records: Sequence[Record]) -> None:
-        written(disk, records)
+    def note_truncations(disk: Disk, records: Sequence[Record]) -> None:
         ends = [record.slot for record in records if isinstance(record, Truncated) and record.group == LOG]
         truncated[disk.key] = max([truncated[disk.key], *ends])
+
+    def note_durable(disk: Disk, records: Sequence[Record]) -> None:
+        # A write that a power cut has interrupted is reported only here, and only if it has survived.
+        durable(disk, records)
+        note_truncations(disk, records)
+
+    def check(disk: Disk, records: Sequence[Record]) -> None:
+        written(disk, records)
+        note_truncations(disk, records)
         for record in records:
             if not isinstance(record, Purged | Learned | Repaired) or form_by_header(record.value) is not Form.REDUCED:
                 continue
@@ -98,6 +106,7 @@ def run_checked(seed: int) -> tuple[Result, Counter[str]]:
                 invariants.fail("one log", f"{disk.node} may have to replay the reduced slot {record.slot}")
 
     invariants.written = check
+    invariants.durable = note_durable
     return simulation.run(), counts
 
 

@@ -90,7 +90,6 @@ def truncated_past_successor(seed):
         limits=(("redpaxos.paxos.consensus.acceptor", "_WATERMARK_STRIDE", 1),),
         clients=(ClientPlan("writer", _puts(_times(0.8, 20, 0.1))), _appender(_times(0.85, 7, 0.3))),
         faults=(Fault(1.0, "crash", ("p2",), _UNTIL_RECOVERY),),
-        counts_copies=True,
     )
 
 

@@ -4,7 +4,7 @@ An acknowledged entry is in the votes of a quorum until an acceptor on disk dele
 the replicas' disks. So at every moment, there must be more complete copies of the deleted slots than disks that may
 still be lost. The checker counts those copies from the synced writes, and uses none of the nodes' own conclusions.
 
-At the end of a run, it reads all entries from every replica.
+At the end of a run, it reads all entries from every replica of the core.
 """
 
 from collections.abc import Mapping, Sequence
@@ -15,10 +15,31 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.storage.records import Horizon, Learned, Record, Truncated
 from redpaxos.simulation.checkers.invariants import Invariants
+from redpaxos.simulation.scenarios.fault_kinds import (
+    COPIES,
+    EMPTIED,
+    FLIPPED,
+    JOINED,
+    LATENT,
+    REMOVED,
+    REPLACED,
+    RETURNED,
+    SECOND_BOOTSTRAP,
+    SNAPSHOT_LOST,
+)
+from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.world.disks import Disk
 from redpaxos.simulation.world.node import SimulatedNode
 
 DURABILITY = "durability"
+
+_MEMBER_CHANGES = {REPLACED, JOINED, REMOVED, RETURNED, SECOND_BOOTSTRAP}
+_DISK_LOSSES = {"wipe", "wrong disk", "old copy", "old log", EMPTIED, FLIPPED, SNAPSHOT_LOST, *COPIES, *LATENT}
+
+
+def can_count_copies(plan: Plan) -> bool:
+    """Return whether the members stay the same, and only the faults of runs/retirements.py lose or damage data."""
+    return (_MEMBER_CHANGES | _DISK_LOSSES).isdisjoint(fault.kind for fault in plan.faults)
 
 
 class _SyncedLog(Struct):
@@ -90,10 +111,11 @@ class DurabilityChecker:
         has_state = disk.snapshot_file.durable_slot >= log.truncated_end and log.end_slot >= log.numbered_end
         return has_state and log.end_slot >= self._deleted_end
 
-    def read_entries(self) -> None:
-        """Check that each running replica can read every entry that it has not trimmed. All must have caught up."""
+    def read_entries(self, core: Sequence[str]) -> None:
+        """Check that each running replica of the core, which has caught up, can read every untrimmed entry."""
         group = self._invariants.group(LOG)
-        for name, node in self._nodes.items():
+        for name in core:
+            node = self._nodes[name]
             store = node.stores.get("log")
             if store is None or not node.is_up:
                 continue

@@ -16,6 +16,7 @@ from redpaxos.actors.storage.base import StorageError
 from redpaxos.paxos.errors import DamagedStateError, UnrepairableError
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.scrub.repair import FAILED_ATTEMPT_COUNT
 from redpaxos.paxos.slots.forms import Form, form_by_header
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.simulation.checkers.facts import Fail
@@ -30,6 +31,8 @@ DAMAGE = "damage"
 
 # The interval between two checks of a replica's memory, as a multiple of `audit_seconds`.
 _AUDIT_COUNT = 10
+# The duration of one attempt to repair a row, as a multiple of `retry_seconds`.
+_ATTEMPT_RETRY_COUNT = 4
 # For the delays of messages and of slow nodes.
 _MARGIN_SECONDS = 0.3
 # How long a supervisor waits before it restarts a node.
@@ -47,6 +50,8 @@ class LatentDamage:
         self._rng = world.stream("damage")
         # The key-value stores in which a bit has flipped, by node.
         self._flipped_keys: dict[str, KeyValue] = {}
+        # When a node last stopped because of a row that it could not repair.
+        self.gave_up_at = 0.0
 
     # ---- faults ------------------------------------------------------------------------------------------------------
 
@@ -105,6 +110,7 @@ class LatentDamage:
         if isinstance(error, UnrepairableError):
             rows = [row for store in _simulated_stores(node) for row in store.flipped_rows]
             is_justified = any(disk.is_bad for disk in disks) or not all(self._has_copy(node, row) for row in rows)
+            self.gave_up_at = self._world.now
         else:
             is_justified = isinstance(error, StorageError) and any(disk.has_fatal_damage for disk in disks)
         if is_justified:
@@ -114,6 +120,23 @@ class LatentDamage:
         return is_justified
 
     # ---- checks in the recovery phase --------------------------------------------------------------------------------
+
+    def seconds_to_give_up(self) -> float:
+        """Return how long a node may still try to repair a slot that only it has learned, or 0 if there is none.
+
+        If that node's vote is damaged too, the others can learn the slot only from the next leader's phase 1.
+        """
+        settings = self._plan.settings
+        row_seconds = FAILED_ATTEMPT_COUNT * _ATTEMPT_RETRY_COUNT * settings.retry_seconds
+        # The damaged rows of a store take turns.
+        durations = [
+            (settings.scrub_seconds + row_seconds * len(store.flipped_rows)) * node.plan.clock_rate
+            for node in self._nodes.values()
+            if node.is_up
+            for store in _simulated_stores(node)
+            if any(row.kind == "learned" and not self._has_copy(node, row) for row in store.flipped_rows)
+        ]
+        return max(durations, default=0.0)
 
     def settle(self, run_until: Callable[[float, Callable[[], bool]], None]) -> None:
         """Let the idle cluster run until it has found and repaired all damage, and fail if that takes too long."""

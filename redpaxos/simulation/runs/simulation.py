@@ -23,7 +23,7 @@ from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.damage import DamagedValueError
-from redpaxos.simulation.checkers.durability import DurabilityChecker
+from redpaxos.simulation.checkers.durability import DurabilityChecker, can_count_copies
 from redpaxos.simulation.checkers.entry_times import check_entry_times
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.histories import judge
@@ -136,7 +136,8 @@ class Simulation:
         self.nemesis.add_member = changer.add_member
         self._member_changes = MemberChanges(plan, self.cluster, self.nodes, changer)
         self._durability = DurabilityChecker(self.invariants, self.cluster.quorum, self.nodes)
-        if plan.counts_copies:
+        self._counts_copies = plan.counts_copies and can_count_copies(plan)
+        if self._counts_copies:
             self.invariants.on_durable = self._durability.durable
         self._retirements = Retirements(plan, self.world, self.nodes, self._durability)
         self.clients = [
@@ -213,9 +214,7 @@ class Simulation:
     def _recover(self) -> float:
         """Run the recovery phase until the core has made progress, and return how long that took."""
         self.prober.start()
-        deadline = self.plan.chaos_seconds + self.plan.calm_seconds
-        # A node that has adopted the previous cluster's id may block all progress.
-        self._until(deadline, lambda: self._has_progressed() or self.invariants.has_adopted_former_id)
+        self._await_progress()
         # After a violation no progress is required. The failed node may have closed its stores.
         must_progress = (
             self.invariants.violation is None
@@ -229,12 +228,27 @@ class Simulation:
             )
         if must_progress:
             self._check_ends()
-        if must_progress and self.plan.counts_copies:
-            self._durability.read_entries()
+        if must_progress and self._counts_copies:
+            self._durability.read_entries(self.plan.core)
         if must_progress and any(fault.kind in LATENT for fault in self.plan.faults):
             self._damage.settle(self._until)
         self._until(self.world.now + _FINAL_SECONDS, is_over=lambda: False)
         return recovery_seconds
+
+    def _await_progress(self) -> None:
+        """Run until the core has made progress, or until `calm_seconds` after the last fault."""
+
+        def is_over() -> bool:
+            # A node that has adopted the previous cluster's id may block all progress.
+            return self._has_progressed() or self.invariants.has_adopted_former_id
+
+        self._until(self.plan.chaos_seconds + self.plan.calm_seconds, is_over)
+        if self.invariants.violation is not None or is_over():
+            return
+        # Damage that cannot be repaired is a fault that lasts until its node stops.
+        damage = self._damage
+        self._until(self.world.now + damage.seconds_to_give_up(), lambda: not damage.seconds_to_give_up())
+        self._until(damage.gave_up_at + self.plan.calm_seconds, is_over)
 
     def _check_ends(self) -> None:
         """Check the last versions and the last time on each replica of the core, which has caught up."""

@@ -210,9 +210,8 @@ class Plan(Struct, frozen=True):
     busy_chance: float = 0.0
     # Whether the object of a replicated class is reloaded from its stored form after each call.
     reloads_classes: bool = False
-    # Whether the run counts the copies of acknowledged entries (checkers/durability.py). Its members must not change,
-    # and only the faults of runs/retirements.py may lose or damage a disk.
-    counts_copies: bool = False
+    # Whether the run counts the copies of acknowledged entries (checkers/durability.py), if its faults allow that.
+    counts_copies: bool = True
 
 
 def shortest_second_of(plan: Plan) -> float:

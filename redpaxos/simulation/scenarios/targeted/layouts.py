@@ -50,7 +50,6 @@ def spreading_roles(plan: Plan, rng: Random) -> Plan:
         core=tuple(node.name for node in nodes),
         # A new replica may have to fetch the whole log, one slot at a time.
         calm_seconds=2 * plan.calm_seconds,
-        counts_copies=True,
     )
     return forgetting(plan, rng) if rng.random() < 0.3 else plan
 

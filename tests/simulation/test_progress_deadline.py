@@ -1,0 +1,42 @@
+"""The deadline for progress allows a node to give up a repair, but does not excuse a stall."""
+
+import pytest
+from msgspec.structs import replace
+
+from redpaxos.paxos.settings import Settings
+from redpaxos.simulation.runs.simulation import run
+from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED, STOPPED_BY_DAMAGE
+from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
+from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
+
+pytestmark = pytest.mark.slow
+
+MEMBERS = ("n1", "n2", "n3")
+# Only n1 learns the first slot, and then both its row and its vote are damaged. n3 returns, and finds only one vote.
+PLAN = upgraded(
+    Plan(
+        0,
+        (NodePlan("n1"), NodePlan("n2", ("acceptor",)), NodePlan("n3")),
+        MEMBERS,
+        Settings(scrub_seconds=0.4, retry_seconds=0.1),
+        clients=(ClientPlan("writer", (Request(1.0, "propose", id="first", value=b"1"),)),),
+        faults=(Fault(0.0, "crash", ("n3",), 60.0), *[Fault(2.9, ROW_FLIPPED, ("n1",))] * 20),
+        chaos_seconds=3.0,
+        core=MEMBERS,
+        calm_seconds=3.0,
+        is_admitted=True,
+        is_founded=True,
+    )
+)
+
+
+def test_the_deadline_counts_from_the_stop_of_a_node_that_cannot_repair_a_row():
+    result = run(plan=PLAN)
+    assert result.violation is None, result.report()
+    assert result.fired[STOPPED_BY_DAMAGE] == 1
+    assert result.recovery_seconds > PLAN.calm_seconds
+
+
+def test_a_node_that_never_gives_up_is_a_stall():
+    result = run(plan=replace(PLAN, limits=(("redpaxos.paxos.scrub.repair", "FAILED_ATTEMPT_COUNT", 1000),)))
+    assert result.violation.invariant == "progress"
