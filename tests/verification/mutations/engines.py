@@ -14,8 +14,12 @@ from tests.recipes.simulation import run as run_recipe
 from tests.simulation.classes.running import run as run_classes
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
+from tests.simulation.reduced_slots import run_checked
+from tests.simulation.restores import run as run_restore
 from tests.simulation.situations import SITUATIONS
 from tests.simulation.situations import run as run_situation
+from tests.simulation.streams import plan_with_streams
+from tests.simulation.wrong_clocks import ClockSimulation, plan_with_wrong_clocks
 from tests.verification.mutations.catalogue import classes
 from tests.verification.mutations.catalogue.all import BY_NAME
 from tests.verification.mutations.mutant import Mutant, mutated
@@ -23,6 +27,7 @@ from tests.verification.mutations.mutant import Mutant, mutated
 SEED_COUNT = 400
 RECIPE_SEED_COUNT = 100
 CLASS_SEED_COUNT = 200
+FEATURE_SEED_COUNT = 100
 SITUATION_SEED_COUNT = 4 * len(SITUATIONS)
 STATE_COUNT = 100_000
 # A run counts as hung if one seed, or the average state of a search, takes this much CPU time.
@@ -45,6 +50,23 @@ CLIENTS = ("locks.", "once.", "recipes.")
 """Only the simulation of the recipes runs these modules."""
 _OF_CLASSES = {mutant.name for mutant in classes.MUTANTS}
 """Only simulations with a replicated class reach these mutants."""
+
+
+class Feature(Struct, frozen=True):
+    """An engine that simulates one feature, and the prefixes of the modules whose mutants it tries."""
+
+    run: Callable[[int], Result]
+    modules: tuple[str, ...]
+
+
+FEATURES = {
+    "clocks": Feature(
+        lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)
+    ),
+    "restores": Feature(run_restore, ("paxos.",)),
+    "reduced": Feature(lambda seed: run_checked(seed)[0], ("paxos.",)),
+    "streams": Feature(lambda seed: run(plan=plan_with_streams(seed)), ("paxos.", "actors.storage.")),
+}
 
 
 class Finding(Struct, frozen=True):
@@ -100,6 +122,7 @@ ENGINES: dict[str, Callable[[int], Finding]] = {
     "recipes": partial(simulate, run=run_recipe),
     "classes": partial(simulate, run=run_classes),
     "situations": partial(simulate, run=run_situation),
+    **{name: partial(simulate, run=feature.run) for name, feature in FEATURES.items()},
 }
 BUDGETS = {
     "simulation": SEED_COUNT,
@@ -107,11 +130,14 @@ BUDGETS = {
     "recipes": RECIPE_SEED_COUNT,
     "classes": CLASS_SEED_COUNT,
     "situations": SITUATION_SEED_COUNT,
+    **dict.fromkeys(FEATURES, FEATURE_SEED_COUNT),
 }
 
 
 def applies(engine: str, mutant: Mutant) -> bool:
     """Return whether the engine runs the code that contains the mutant."""
+    if engine in FEATURES:
+        return mutant.module.startswith(FEATURES[engine].modules)
     if engine == "situations":
         return not mutant.module.startswith(CLIENTS)
     if engine == "classes" or mutant.name in _OF_CLASSES:

@@ -12,7 +12,7 @@ from tests.simulation.classes.running import run as run_classes
 from tests.simulation.situations import SITUATIONS
 from tests.simulation.situations import run as run_situation
 from tests.verification.mutations.catalogue.all import BY_NAME
-from tests.verification.mutations.engines import BUDGETS, CASES, STATE_COUNT, explore, simulate
+from tests.verification.mutations.engines import BUDGETS, CASES, FEATURES, STATE_COUNT, explore, simulate
 from tests.verification.mutations.ledger import Ledger
 from tests.verification.mutations.mutant import mutated
 
@@ -22,6 +22,7 @@ _RUNS = {
     "recipes": lambda number, variant: run_recipe(number + variant * len(RECIPES)),
     "classes": lambda number, variant: run_classes(number + variant),
     "situations": lambda number, variant: run_situation(number + variant * len(SITUATIONS)),
+    **{name: lambda number, variant, run=feature.run: run(number + variant) for name, feature in FEATURES.items()},
 }
 
 
@@ -30,7 +31,8 @@ class Seed(NamedTuple):
 
     engine: str
     number: int
-    # Variants have the same cluster and faults, or the same recipe, but other timing.
+    # Variants have the same cluster and faults, or the same recipe, but other timing. For the classes and the
+    # features, they are the following seeds.
     variant: int = 0
 
 
