@@ -55,11 +55,11 @@ def work(url, path, is_async, options):
         """Fail, or return how long the call takes. Some entries fail often enough to be parked, and some hang."""
         revisions = [entry.revision for entry in entries_of(work)]
         for revision in revisions if options else ():
-            if revision % 1000 == 0:
+            if revision % 997 == 0:  # A prime spreads the faults over the streams.
                 tries[revision] += 1
-                if revision % 7000 == 0 and tries[revision] == 1 and "time_limit" in options:
+                if revision % 7 == 0 and tries[revision] == 1 and "time_limit" in options:
                     return 3600
-                if tries[revision] <= (4 if revision % 5000 == 0 else 1):
+                if tries[revision] <= (4 if revision % 5 == 0 else 1):
                     raise ConnectionError
         return 0.01 if any(revision % 10 == 0 for revision in revisions) else 0
 
