@@ -19,7 +19,7 @@ from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, Forget, LocalMessage, SlotsSkipped, Trimmed
-from redpaxos.paxos.messages.replicas import SnapshotPage
+from redpaxos.paxos.messages.replicas import SnapshotPage, SnapshotSaved
 from redpaxos.paxos.messages.wire import (
     Accepted,
     AskChosen,
@@ -40,7 +40,16 @@ from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.storage.truncated_slots import assign_slots, find_truncated_slots
 
 LearnerMessage = (
-    VotingMessage | VotesPage | AskChosen | ChosenPage | Heartbeat | ProbeReply | SnapshotPage | Expired | Forget
+    VotingMessage
+    | VotesPage
+    | AskChosen
+    | ChosenPage
+    | Heartbeat
+    | ProbeReply
+    | SnapshotPage
+    | SnapshotSaved
+    | Expired
+    | Forget
 )
 
 CATCH_UP = "catch-up"
@@ -51,6 +60,8 @@ NEXT_PAGE = "next-page"
 _NODES_AHEAD_COUNT = 8
 # After this many timeouts at one slot, a learner that lacks only the numbering sends the value to the others.
 _OFFER_TIMEOUT_COUNT = 4
+# A learner without state truncates its log each time that it has fetched this much.
+_TRUNCATION_BYTES = 8 * 1024 * 1024
 
 
 class CatchingUpLearner(Learner):
@@ -88,6 +99,8 @@ class CatchingUpLearner(Learner):
         self._end_at_pause = 0
         # The size of the values in the pages since this learner last reached the end of a sender's log.
         self._fetched_bytes = 0
+        # The node that last reported its snapshot, and the slot below which it has truncated its log.
+        self._reported_truncation = ("", 0)
 
     def handle(self, source: str, message: LearnerMessage) -> Effects:
         """Count a vote, learn a value, or serve another learner."""
@@ -109,6 +122,9 @@ class CatchingUpLearner(Learner):
                 # A node that fetches a snapshot also needs the log up to its slot. Without a leader, no other message
                 # reports that slot.
                 return self._note_chosen_end(source, message.slot)
+            case SnapshotSaved():
+                self._reported_truncation = (source, message.log_start)
+                return NOTHING
             case Expired():
                 return self._expired(message)
             case Forget():
@@ -288,7 +304,21 @@ class CatchingUpLearner(Learner):
         self._timeout_count = 0
         page_bytes = sum([len(value) for _, value in page.values])
         self._fetched_bytes = self._fetched_bytes + page_bytes if self.next_slot < page.end else 0
+        if self._fetched_bytes >= _TRUNCATION_BYTES and self._fetched_bytes % _TRUNCATION_BYTES < page_bytes:
+            effects += self._follow_truncation(source, page)
         return effects + self._continue_fetching(source, page.end)
+
+    def _follow_truncation(self, source: str, page: ChosenPage) -> Effects:
+        """Truncate the fetched slots if their sender has truncated them, and this node needs a snapshot anyway.
+
+        Gaps in the pages have the same effect, but a log in which every slot has entries has no gaps. Each start would
+        then read the whole copy, and so would the first truncation, in one step.
+        """
+        node, truncated_end = self._reported_truncation
+        if not self._skips_truncated or node != source or self.next_slot > truncated_end:
+            return NOTHING
+        skipped = SlotsSkipped(self.next_slot, page.horizon)
+        return Effects(persist=(Truncated(self.group, self.next_slot),), send_local=(skipped,))
 
     def _learn_from(self, page: ChosenPage) -> Effects:
         """Learn from a page that begins at or before the next slot. Report each gap of truncated slots."""

@@ -1,11 +1,13 @@
 """Catch-up: pub/sub never repeats a lost message, so a learner asks for the slots that it misses."""
 
+import pytest
+
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, NEXT_PAGE, CatchingUpLearner
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, Proposed, SlotsSkipped
-from redpaxos.paxos.messages.replicas import SnapshotPage
+from redpaxos.paxos.messages.replicas import SnapshotPage, SnapshotSaved
 from redpaxos.paxos.messages.wire import Accepted, AskChosen, AskVotes, ChosenPage, Decided, Heartbeat, Vote, VotesPage
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Truncated
@@ -358,6 +360,20 @@ def test_a_learner_that_gets_no_numbering_offers_the_value_once_it_knows_that_it
     page = ChosenPage(0, ((FIRST, VALUE),), 1)
     assert offers() == {Send(LEARNERS, page)}
     assert new_learner("n8").handle("n9", page).send_local == chosen_slots(0, 1)
+
+
+@pytest.mark.parametrize(
+    ("is_without_state", "reporter", "ends"), [(True, "p1", [3, 6]), (True, "p2", []), (False, "p1", [])]
+)
+def test_a_long_copy_without_state_is_truncated_as_far_as_its_source(
+    is_without_state: bool, reporter: str, ends: list[int]
+) -> None:
+    learner = CatchingUpLearner(LOG, context("n9"), empty_store("n9"), skips_truncated=is_without_state)
+    learner.handle(reporter, SnapshotSaved(20, 0, own_truncated_end=8))
+    values = ((FIRST, bytes(3_000_000)),)
+    effects = sum((learner.handle("p1", ChosenPage(slot, values, 30)) for slot in range(12)), NOTHING)
+    assert list(effects.persist) == [Truncated(LOG, end) for end in ends]
+    assert [each.end_slot for each in effects.send_local if isinstance(each, SlotsSkipped)] == ends
 
 
 def pauses_in_catch_up(learner: CatchingUpLearner) -> list[bool]:
