@@ -11,6 +11,7 @@ from redpaxos.actors.storage.opening import beside
 from redpaxos.actors.storage.space import Space
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.effects import StartTimer
+from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.settings import Settings
 
 SHRINK = "shrink"
@@ -39,6 +40,9 @@ class Shrinker:
         self._check_count = 0
         # The smallest size of the file since it began to shrink; 0 if it has grown since.
         self._smallest_bytes = 0
+        if storage.shrinks_in_place and storage.horizon(LOG).first_revision > 1 and not self._has_retention:
+            # The restart may have interrupted the work after a manual trim.
+            self._smallest_bytes = storage.space.file_bytes
 
     def step(self) -> StartTimer:
         """Return some space if that is due, and return the timer for the next call."""

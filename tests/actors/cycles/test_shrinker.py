@@ -5,6 +5,7 @@ import pytest
 from redpaxos.actors.cycles.shrinker import Shrinker
 from redpaxos.actors.storage.space import Space
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.records import Horizon
 
 MIB = 1024 * 1024
 RETENTION = Settings(retention_days=7)
@@ -15,7 +16,8 @@ class File:
 
     shrinks_in_place = True
 
-    def __init__(self, folder, settings=None, *, has_votes=False):
+    def __init__(self, folder, settings=None, *, has_votes=False, first_revision=1):
+        self.horizon = lambda group: Horizon(group, first_revision=first_revision)
         self.path = folder / "log.sqlite3"
         self.used = 1000
         self.size = 1000
@@ -54,6 +56,13 @@ def test_a_steady_load_never_shrinks_a_file(tmp_path, settings, has_votes, lowes
     for used in (lowest, 1000) * 5:
         file.use(used, seconds)
     assert file.returned == 0
+
+
+@pytest.mark.parametrize(("settings", "size"), [(None, 991), (RETENTION, 1000)])
+def test_a_restart_returns_the_rest_of_a_manual_trim(tmp_path, settings, size):
+    file = File(tmp_path, settings, first_revision=9)
+    file.use(990, seconds=5)
+    assert file.size == size
 
 
 def test_the_writes_between_two_large_snapshots_keep_their_space(tmp_path):
