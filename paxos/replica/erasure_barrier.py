@@ -10,6 +10,8 @@ leads and has executed the slots of earlier leaders. That wait is short, because
 from operator import attrgetter
 from typing import assert_never, get_args
 
+from msgspec.structs import replace
+
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import NOTHING, Effects
@@ -50,9 +52,8 @@ class ErasureBarrier:
                 self._awaits_leader = True
             case Heartbeat():
                 self._heartbeat_at_milliseconds = self._time.milliseconds
-                if message.erased_end is not None:
-                    self._awaits_leader = False
-                    self.required_end = max(self.required_end, message.erased_end)
+                self._awaits_leader = self._awaits_leader and message.is_recovering
+                self.required_end = max(self.required_end, message.erased_end)
             case Elected():
                 self._ready_slot = message.free_slot
             case Erased():
@@ -91,6 +92,7 @@ class ErasureBarrier:
             return executed.entries
         return tuple(entry for entry in self.erasures.hide(executed.entries) if entry.value != ERASED)
 
-    def erased_end(self) -> int | None:
-        """Return that field of this node's heartbeats."""
-        return self.erasures.end_slot if self._replica.next_slot >= self._ready_slot else None
+    def complete(self, heartbeat: Heartbeat) -> Heartbeat:
+        """Return a heartbeat of this node with its `erased_end` and `is_recovering` fields filled in."""
+        erased_end = max(self.erasures.end_slot, self.required_end)
+        return replace(heartbeat, erased_end=erased_end, is_recovering=self._replica.next_slot < self._ready_slot)

@@ -48,10 +48,12 @@ class Node:
         self.store, self.context, self.assemble = empty_store(), context(name, settings=Settings(**settings)), assemble
         self.restart()
 
-    def restart(self):
+    def restart(self, *, awaits_heartbeat=False):
         self.roles = self.assemble(self.context, LOG, self.store)
         self.replica = self.roles.role(Replica)
         self.receive(Begin())
+        if not awaits_heartbeat:
+            self.roles.role(ErasureBarrier).handle("p1", Heartbeat(FIRST, 0))
 
     def receive(self, message, source="p1"):
         """Deliver a message, run the purge, and return all resulting messages."""
@@ -78,8 +80,6 @@ class Node:
                     self.receive(report(self.context.settings), acceptor)
 
     def read(self, revision):
-        # A starting node would wait for a heartbeat.
-        self.roles.role(ErasureBarrier).handle("p1", Heartbeat(FIRST, 0))
         (page,) = self.receive(ReadLog(7, revision), "c")
         return page if isinstance(page, LogStart) else [(entry.revision, entry.id) for entry in page.entries]
 
