@@ -42,8 +42,11 @@ class Probes:
         reader = self._job.new_reader()
         for revision in sorted(each.position for each in parked if is_safe_to_repeat(each.error)):
             with suppress(TrimmedError):  # The stream stays parked, and `consumer ls` reports the trim.
-                entries = reader.log(revision, prefix="", since=0, limit=1, follow=False)
-                self.waiting.extend(entry for entry in entries if entry.value != ERASED)
+                for entry in reader.log(revision, prefix="", since=0, limit=1, follow=False):
+                    if entry.value == ERASED:
+                        self._outcomes[entry] = Straggler(entry.revision + 1)
+                    else:
+                        self.waiting.append(entry)
         cancel(self._job.keys.thread, self.alarm)
         self.alarm = Reply()
         self._owes_round = False

@@ -287,6 +287,12 @@ def _action(action: Action, operation: DescribeOperation | None = None) -> str:
             return "digest request"
         case MajorityDigest():
             return f"majority digest of slot {action.slot}"
+        case _:
+            return _maintenance(action)
+
+
+def _maintenance(action: Trim | Erase | Tick | Compact | Upgrade) -> str:
+    match action:
         case Trim(first_revision):
             return f"trim before {first_revision}"
         case Erase(revisions):

@@ -6,6 +6,7 @@ propose   `propose` and `decide`
 consumer  runs a command for each entry of the log, and manages named consumers
 decree    lists and forgets decrees
 log       prints, follows and trims the log
+erase     `log erase`
 streams   `log streams` and `log import`
 kv        the key-value store
 lock      runs a command under a lock, and lists locks

@@ -13,14 +13,16 @@ from redpaxos.cli.repeated import CheckedCommand
 
 @click.command(cls=CheckedCommand)
 @click.argument("revisions", nargs=-1, type=Position(), metavar="[REVISION]...")
-@click.option("--stream", type=StreamName(), metavar="NAME", help="Erase the entries of this stream.")
+@click.option(
+    "--stream", "streams", multiple=True, type=StreamName(), metavar="NAME", help="Erase the entries of this stream."
+)
 @click.option("--before", type=Position("version"), metavar="VERSION", help="The stream's first version to keep.")
 @click.option("--yes", is_flag=True, help="Do not ask for confirmation in a terminal.")
 @client_options()
 def erase(
     *,
     revisions: tuple[int, ...],
-    stream: str | None,
+    streams: tuple[str, ...],
     before: int | None,
     yes: bool,
     cluster: Cluster,
@@ -34,6 +36,10 @@ def erase(
     from redpaxos.client.stream import unerased_revisions
     from redpaxos.errors import RejectedError
 
+    # Elsewhere the last option wins, which here would report success for a stream that is not erased.
+    if len(streams) > 1:
+        raise click.UsageError("erase one --stream at a time")
+    stream = streams[0] if streams else None
     if bool(revisions) == (stream is not None) or (before is not None and stream is None):
         raise click.UsageError("give either revisions, or --stream and optionally --before")
     with cluster.connect() as client:
