@@ -5,6 +5,7 @@
 //
 // Revision 0 is the oldest entry. To resume, pass the last revision that you have processed plus one, and the cluster's
 // ID, which it prints on standard error. It exits with 1 if that revision is trimmed, or if the cluster was replaced.
+// An erased entry has "erased": true and no value.
 const { randomUUID } = require("node:crypto");
 const { createClient } = require("redis");
 
@@ -41,7 +42,8 @@ async function main(cluster, position = "", url = "redis://localhost:6379") {
   // The timer retries a lost read, and finds entries whose announcement was lost.
   function read() {
     [isReading, hasNews] = [true, false];
-    publisher.publish(channel("propose"), JSON.stringify({ read: next, limit: 10000, reply })).catch(() => {});
+    const request = { read: next, limit: 10000, with_erased: true, reply };
+    publisher.publish(channel("propose"), JSON.stringify(request)).catch(() => {});
     clearTimeout(timer);
     timer = setTimeout(read, POLL_MILLISECONDS);
   }

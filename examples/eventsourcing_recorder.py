@@ -12,7 +12,8 @@ from eventsourcing_types import library_errors, to_fields
 
 
 def to_notifications(entries, topics):
-    wanted = (entry for entry in entries if not topics or entry.value["topic"] in topics)
+    kept = (entry for entry in entries if not entry.is_erased)
+    wanted = (entry for entry in kept if not topics or entry.value["topic"] in topics)
     return (Notification(*to_fields(entry.value), id=entry.revision) for entry in wanted)
 
 

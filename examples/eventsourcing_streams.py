@@ -26,7 +26,9 @@ class StreamRecorder(AggregateRecorder):
         # To take a snapshot, save() reads up to a version after its commit. That read must outlast an outage.
         options = {"limit": limit if desc else None} if lte is None else {"timeout": math.inf}
         entries = stream.read(backwards=True, needs_quorum=True, **options)
-        newer = takewhile(lambda entry: gt is None or entry.value["number"] > gt, entries)
+        # An erased aggregate is not found, provided that its snapshots are erased too.
+        kept = (entry for entry in entries if not entry.is_erased)
+        newer = takewhile(lambda entry: gt is None or entry.value["number"] > gt, kept)
         values = (entry.value for entry in newer if lte is None or entry.value["number"] <= lte)
         return [StoredEvent(*to_fields(value)) for value in islice(values if desc else reversed([*values]), limit)]
 

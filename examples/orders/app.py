@@ -45,6 +45,8 @@ async def append_event(
     stream = cluster.stream(PREFIX + order)
     event_id = f"{stream.name}/{idempotency_key}"
     history = [entry async for entry in stream.read(needs_quorum=True)]
+    if any(entry.is_erased for entry in history):
+        raise HTTPException(410, "the order is erased")
     status = history[-1].value["type"] if history else "new"
     is_retry = any(entry.id == event_id for entry in history)
     if not is_retry and status not in event.may_follow:
