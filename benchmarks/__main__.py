@@ -513,6 +513,29 @@ def retention(*, entries: int, json_path: Path | None, data_dir: Path | None) ->
     sys.exit(any(node.ratio > GOAL_RATIO for node in outcome.nodes))
 
 
+@main.command()
+@click.option("--megabytes", type=click.IntRange(1), multiple=True, default=(100, 1000), help="The sizes of the log.")
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/wipe.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where the nodes' disks are.  [default: a temporary directory]",
+)
+def wipe(*, megabytes: tuple[int, ...], json_path: Path | None, data_dir: Path | None) -> None:
+    """Wipe a log under a steady publisher, search all files, and measure the pauses and the memory."""
+    from benchmarks.wipe import run_wipes, wipe_table
+
+    outcome = run_wipes(megabytes, lambda line: click.echo(line, err=True), data_dir)
+    click.echo(f"\n{wipe_table(outcome)}")
+    write_json(outcome, json_path or _RESULTS / "wipe.json")
+    sys.exit(not all(run.has_passed for run in outcome.runs))
+
+
 def make_console() -> Console:
     """Return a console that is wide enough for the tables even if stdout is not a terminal."""
     return Console(width=None if sys.stdout.isatty() else 140)
