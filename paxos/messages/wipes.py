@@ -47,9 +47,10 @@ class WipeProgress(Struct, frozen=True, array_like=True, tag=183, gc=False):
     is_in_memory: bool = False
     # How much a rebuild has to copy.
     used_bytes: Slot = 0
-    # A restart resets both. A repair also resets the first, because the copied row may have an erased value.
+    # A restart resets this. So does a repair, because the copied row may have an erased value.
     is_rebuilt: bool = False
-    has_repaired: bool = False
+    # Whether a repair or a wipe has replaced a row since the actor started. If not, an earlier rebuild still counts.
+    has_replaced_rows: bool = False
     # Why this store cannot be wiped, as a phrase that follows the node's name.
     problem: str = ""
 

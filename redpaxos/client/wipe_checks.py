@@ -21,6 +21,13 @@ def absent_nodes(replies: Replies) -> set[str]:
     return (known - {store.node for store in replies}) | {store.node for store in expected - replies.keys()}
 
 
+def why_no_quorum(replies: Replies) -> str:
+    """Return why these stores may not know the last erasure, or an empty string."""
+    quorum = _quorum(replies)
+    absent = sorted(absent_nodes(replies) & quorum.members)
+    return f"there is no quorum without {', '.join(absent)}" if len(absent) > quorum.spare_count else ""
+
+
 def why_too_few_copies(replies: Replies) -> str:
     """Return why the acceptors would never delete their votes (paxos/replica/copies.py), or an empty string."""
     quorum = _quorum(replies)
@@ -45,11 +52,11 @@ def why_needed(store: Store, replies: Replies) -> str:
     A member keeps voting while it rebuilds its log. A cluster that could never do without the store accepts the pause.
     """
     absent = absent_nodes(replies)
-    if not absent or replies[store].used_bytes <= _BRIEF_BYTES:
-        return ""
     quorum = _quorum(replies)
+    if not absent or not quorum.spare_count or replies[store].used_bytes <= _BRIEF_BYTES:
+        return ""
     remedy = f"first start {', '.join(sorted(absent))}"
-    if store.name == "acceptor" and 0 < quorum.spare_count <= len(absent & quorum.members):
+    if store.name == "acceptor" and len(absent & quorum.members) >= quorum.spare_count:
         return f"{store.node} cannot pause, because the quorum needs it: {remedy}"
     if [each for each, reply in replies.items() if reply.kind == "proposer"] == [store]:
         return f"{store.node} cannot pause, because no other proposer is running: {remedy}"

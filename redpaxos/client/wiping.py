@@ -18,7 +18,7 @@ from contextlib import suppress
 
 from redpaxos.channels.names import check_name
 from redpaxos.client.erasing import send_erasure
-from redpaxos.client.wipe_checks import absent_nodes, members_in, why_needed, why_too_few_copies
+from redpaxos.client.wipe_checks import absent_nodes, members_in, why_needed, why_no_quorum, why_too_few_copies
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.paxos.messages.wipes import WipeStep
 from redpaxos.paxos.releases import ERASE_RELEASE
@@ -114,7 +114,7 @@ class _Wipe:
         if not self._stores:
             raise _incomplete("no node replied")
         self._check_stores()
-        if reason := why_too_few_copies(self._replies):
+        if reason := why_no_quorum(self._replies) or why_too_few_copies(self._replies):
             raise _incomplete(reason)
 
     def _call_roll(self, forgotten: tuple[str, ...]) -> Replies:
@@ -143,7 +143,7 @@ class _Wipe:
     def extend_log(self) -> None:
         """Choose the slots to clean, and commit one beyond them, because a truncated last row cannot be repaired."""
         self._end_slot = max(reply.end_slot for reply in self._replies.values())
-        while self._log_end() <= self._end_slot:
+        while self._end_slot and self._log_end() <= self._end_slot:
             self._commit_slot()
             self._poll("hold", "the leader", awaited_stores=self._stores)
 
@@ -224,9 +224,7 @@ class _Wipe:
             return "silent"
         if store.name == "log" and reply.end_slot < log_end:
             return "catching up"
-        # After a long pause, a node restarts to copy a snapshot. It then reads its rows again, but they are clean.
-        is_rereading = store in self._rebuilt and reply.stage == "rewriting"
-        return "" if reply.stage == "clean" or is_rereading else reply.stage
+        return "" if reply.stage == "clean" else reply.stage
 
     def _poll(self, step: WipeStep, awaited: str, rebuilder: str = "", awaited_stores: Collection[Store] = ()) -> None:
         """Send one request, and fail if the wipe cannot continue. `awaited` describes what it is waiting for."""
@@ -237,7 +235,8 @@ class _Wipe:
         for store, reply in self._replies.items():
             if reply.is_rebuilt:
                 self._rebuilt.add(store)
-            elif reply.has_repaired:
+            elif reply.has_replaced_rows:
+                # A restart alone must not count, because under load each long pause ends with one, to copy a snapshot.
                 self._rebuilt.discard(store)
         self._check_stores()
         if self._heard.poll % _REPORTED_POLLS == 0 and awaited_stores is not self._stores:

@@ -98,3 +98,6 @@ def test_a_wipe_truncates_only_what_two_snapshots_cover_and_never_the_last_slot(
     node.receive(SnapshotSaved(4, 0, 0), "a2")
     node.receive(Wipe(1, 3))
     assert node.store.truncated(LOG) == 3
+    assert node.receive(Wipe(1, 3)) == []
+    node.context.time.milliseconds += 1000
+    assert node.receive(Wipe(1, 3)) == [SnapshotSaved(4, 3, 3)]

@@ -15,7 +15,7 @@ from tests.actors.storage.crashes.points import enumerate_points
 from tests.actors.storage.crashes.recording import record
 from tests.helpers.parts import Ended, Part, parse_arguments, work_off
 
-RUNS_FOR_POINTS = ("journal", "sqlite", "converted")
+RUNS_FOR_POINTS = ("journal", "sqlite", "converted", "rebuilt")
 RUNS_FOR_DAMAGE = ("small-journal", "small-sqlite")
 STRIDE = 99
 """Each part damages every 99th byte, so 99 parts cover all bytes.

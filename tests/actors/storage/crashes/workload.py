@@ -22,7 +22,7 @@ from redpaxos.actors.storage.journaled import JournalStorage
 from redpaxos.actors.storage.sqlite import SqliteStorage
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.releases import SLOT_IDS_RELEASE
-from redpaxos.paxos.storage.formats import Releases
+from redpaxos.paxos.storage.formats import RELEASE, Releases
 from redpaxos.paxos.storage.records import (
     Horizon,
     KnownChosen,
@@ -64,6 +64,8 @@ class Run(NamedTuple):
     value_bytes: tuple[int, ...] = (0, 10, 100, 700, 700, 3000)
     # The database's page size, if it is not the default.
     page_bytes: int | None = None
+    # The writes after which the files are rebuilt. The first rebuild converts a file that cannot shrink in place.
+    rebuilds: tuple[int, ...] = ()
 
 
 class Batch(NamedTuple):
@@ -94,10 +96,12 @@ CONVERTED = (
     Incarnation("sqlite", 30, 40, is_closed=True),
     Incarnation("journal", 40, 50, is_closed=False),
 )
+REBUILT = (Incarnation("sqlite", 0, 12, is_closed=False), Incarnation("journal", 12, 22, is_closed=False))
 RUNS = {
     "journal": Run(_incarnations("journal", 25, 40, 55, 60)),
     "sqlite": Run(_incarnations("sqlite", 25, 40, 55, 60)),
     "converted": Run(CONVERTED),
+    "rebuilt": Run(REBUILT, rebuilds=(9, 18)),
     "killed-once": Run(_incarnations("journal", 25)),
     "small-journal": _small("journal"),
     "small-sqlite": _small("sqlite"),
@@ -122,6 +126,7 @@ def batch(run: Run, seed: int, number: int) -> Batch:
     # The store changes its format in the middle of a run, and is trimmed from then on.
     records += Releases().turn_to(2) * (number == 32)
     records += Releases().turn_to(SLOT_IDS_RELEASE) * (number == 43)
+    records += Releases().turn_to(RELEASE) * (number == 0 and bool(run.rebuilds))
     old = number - 30
     trimmed = [
         Horizon("log", number, old + 3, old + 2),
@@ -163,6 +168,8 @@ def write_or_die(directory: Path, run: Run, incarnation: Incarnation, seed: int)
     opening.CHECKPOINT_BYTES = opening.JOURNALED_CHECKPOINT_BYTES = run.checkpoint_bytes
     if run.page_bytes is not None:
         vars(opening).update(PAGE_BYTES=run.page_bytes, JOURNALED_PAGE_BYTES=run.page_bytes)
+    if run.rebuilds:
+        vars(opening).update(ENABLE_SHRINKING="PRAGMA auto_vacuum = NONE")
     store = open_store(directory, run, incarnation.kind)
     say(f"open {store.identity.boot_count} {store.identity.store_id}")
     for number in range(incarnation.first, incarnation.end):
@@ -170,6 +177,9 @@ def write_or_die(directory: Path, run: Run, incarnation: Incarnation, seed: int)
         say(f"begin {number}")
         store.write(records, sync=sync)
         say(f"{'synced' if sync else 'written'} {number}")
+        if number in run.rebuilds:
+            assert store.rebuild()
+            say(f"synced {number}")
     if not incarnation.is_closed:
         if isinstance(store, JournalStorage):
             # An interrupted checkpoint needs an undamaged write-ahead log, which the damage tests could not give it.

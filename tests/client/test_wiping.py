@@ -1,0 +1,219 @@
+"""A wipe removes values from the files of real nodes, or fails and names the node."""
+
+import logging
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
+from functools import partial
+from types import SimpleNamespace
+
+import pytest
+
+import redpaxos
+from redpaxos import NotDoneError, RejectedError
+from redpaxos.actors.storage.database import Database
+from redpaxos.actors.storage.journaled import JournalStorage
+from redpaxos.node import Node, NodeConfig
+from redpaxos.node.monitor import Monitor
+from redpaxos.node.server import MonitorServer
+from redpaxos.node.stores import DiskStores
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.storage.records import Voted
+from redpaxos.paxos.values import Command
+from redpaxos.testing import LocalCluster
+from redpaxos.transport.memory import MemoryHub, MemoryTransport
+from tests.helpers.cluster import MEMBERS, eventually
+from tests.helpers.node_context import batch
+
+pytestmark = pytest.mark.slow
+
+SECONDS = 120
+# The first letter of a node's name says which roles it has.
+ROLES = {"n": ("acceptor", "proposer", "learner"), "a": ("acceptor",), "p": ("proposer",), "l": ("learner",)}
+
+
+class Nodes:
+    """Nodes on disks in this process."""
+
+    def __init__(self, directory):
+        self.directory = directory
+        self.running = {}
+        self._open = partial(MemoryTransport, MemoryHub())
+        self.client = redpaxos.connect(transport=self._open, cluster="test", timeout=SECONDS)
+        self.wipe = partial(self.client.wipe, timeout=SECONDS)
+
+    def begin(self, *names):
+        """Start a cluster whose log has a trimmed, an erased and a readable entry."""
+        self._members = tuple(name for name in names if name[0] in "na")
+        self.start(*names)
+        for value in ("PRIVATE", "PRIVATE", "kept"):
+            self.client.propose(value)
+        for name in names:
+            if name[0] != "a":
+                list(self.client.log(node=name, needs_quorum=True))
+        self.client.trim(2)
+        self.client.erase([2])
+        assert self.holding()
+
+    def start(self, *names):
+        for name in names:
+            config = NodeConfig(name, "test", self._members, ROLES[name[0]])
+            self.running[name] = Node(config, self._open, DiskStores(self.directory / name, config))
+            self.running[name].start()
+        eventually(lambda: all(self.running[name].is_ready for name in names), SECONDS)
+
+    def stop(self, *names):
+        for node in [self.running.pop(name) for name in names]:
+            node.stop()
+            node.release_stores()
+
+    def holding(self):
+        """Return the nodes that have the private value in a file."""
+        found = set()
+        for file in self.directory.glob("*/*.sqlite3*"):
+            with suppress(FileNotFoundError):
+                if b"PRIVATE" in file.read_bytes():
+                    found.add(file.parent.name)
+        return sorted(found)
+
+    def close(self):
+        self.client.close()
+        self.stop(*self.running)
+
+
+@pytest.fixture
+def nodes(tmp_path):
+    with closing(Nodes(tmp_path)) as nodes:
+        yield nodes
+
+
+@pytest.fixture
+def pause(nodes, monkeypatch):
+    """Keep every rebuild of a log from finishing until `end` is set, and list their nodes."""
+    pause = SimpleNamespace(nodes=[], end=threading.Event())
+    rebuild = Database.rebuild
+
+    def slowly(database):
+        if database.path.name == "log.sqlite3":
+            pause.nodes.append(database.owner.node)
+            pause.end.wait(SECONDS)
+        return rebuild(database)
+
+    monkeypatch.setattr(Database, "rebuild", slowly)
+    yield pause
+    pause.end.set()
+
+
+@pytest.mark.parametrize("names", [("n1",), ("a1", "n1", "n2"), ("a1", "a2", "a3", "l1", "p1")])
+def test_no_file_keeps_an_erased_or_trimmed_value(nodes, names, caplog):
+    caplog.set_level(logging.INFO, "redpaxos")
+    nodes.begin(*names)
+    lines = []
+    assert (nodes.wipe(progress=lines.append), nodes.holding()) == (list(names), [])
+    assert [entry.is_erased or entry.value for entry in nodes.client.log(2)] == [True, "kept"]
+    store_count = len(list(nodes.directory.glob("*/*.sqlite3")))
+    assert any(line.endswith(f"{store_count} of {store_count})") for line in lines)
+    assert [getattr(record, "event", "") for record in caplog.records].count("wiped") == store_count
+
+
+def test_a_cluster_in_memory_can_be_wiped_even_before_its_first_entry():
+    with LocalCluster("memory") as cluster:
+        assert cluster.connect().wipe(timeout=SECONDS) == list(MEMBERS)
+
+
+def test_a_vote_beyond_the_log_and_a_damaged_row_lose_the_value_too(nodes):
+    nodes.begin(*MEMBERS)
+    nodes.client.transfer_lead("n1")
+    revision = nodes.client.propose("PRIVATE and damaged").revision
+    nodes.client.erase([revision])
+    list(nodes.client.log(2, node="n3", needs_quorum=True))
+    nodes.stop("n3")
+    with closing(JournalStorage.open(nodes.directory / "n3/acceptor.sqlite3", cluster="test", node="n3")) as store:
+        store.write([Voted(LOG, 30, Ballot(0, "n3"), batch(Command("", b'"PRIVATE"')))], sync=True)
+    log = nodes.directory / "n3/log.sqlite3"
+    assert b"and damaged" in log.read_bytes()
+    log.write_bytes(log.read_bytes().replace(b"and damaged", b"and Damaged"))
+    nodes.start("n3")
+    assert (nodes.wipe(), nodes.holding()) == (list(MEMBERS), [])
+
+
+def test_an_absent_learner_is_named_after_all_others_have_restarted_until_it_is_forgotten(nodes):
+    nodes.begin("n1", "l1")
+    with pytest.raises(RejectedError, match="cannot forget l1, n1"):
+        nodes.wipe(forget=["l1", "n1"])
+    nodes.stop("l1", "n1")
+    nodes.start("n1")
+    with pytest.raises(NotDoneError, match=r"l1 did not reply.*forget"):
+        nodes.wipe()
+    assert nodes.wipe(forget=["l1"]) == ["n1"]
+    assert (nodes.wipe(), nodes.holding()) == (["n1"], ["l1"])
+
+
+def test_a_member_that_the_quorum_needs_keeps_voting_and_is_never_paused(nodes, pause, monkeypatch):
+    nodes.begin(*MEMBERS)
+    nodes.stop("n3")
+    with monkeypatch.context() as patch:
+        patch.setattr("redpaxos.client.wipe_checks._BRIEF_BYTES", 0)
+        with pytest.raises(NotDoneError, match=r"n[12] cannot pause, because the quorum needs it: first start n3"):
+            nodes.wipe(skip_absent=True)
+    with ThreadPoolExecutor() as pool:
+        wipe = pool.submit(nodes.wipe, skip_absent=True)
+        eventually(lambda: pause.nodes, SECONDS)
+        nodes.client.propose("during the rebuild", timeout=SECONDS / 2)
+        pause.end.set()
+    assert (wipe.result(), nodes.holding()) == (["n1", "n2"], ["n3"])
+
+
+def test_a_second_wipe_waits_and_the_paused_node_is_alive_but_not_ready(nodes, pause):
+    nodes.begin(*MEMBERS)
+    with ThreadPoolExecutor() as pool:
+        wipes = [pool.submit(nodes.wipe) for _ in range(2)]
+        eventually(lambda: pause.nodes, SECONDS)
+        monitor = Monitor(pause.nodes[0], "test", lambda: nodes.client)
+        monitor.node = nodes.running[monitor.name]
+        with MonitorServer("127.0.0.1", 0, monitor) as server:
+            live, ready, metrics = pool.map(server.answer, ("/live", "/ready", "/metrics"))
+        paused_count = len(pause.nodes)
+        pause.end.set()
+    assert (paused_count, live[0], ready[0], ready[2]) == (1, 200, 503, b"it is rebuilding its files for a wipe\n")
+    assert b'redpaxos_actor_stalled{actor="proposer"} 0' in metrics[2]
+    assert [wipe.result() for wipe in wipes] == [list(MEMBERS)] * 2
+
+
+def test_a_node_that_stops_during_the_wipe_is_named_and_no_other_is_paused(nodes, monkeypatch):
+    def stop_a_node(line):
+        assert "rebuilding" not in line
+        if "removing" in line:
+            nodes.stop("n3")
+            monkeypatch.setattr("redpaxos.client.wiping._SILENCE_SECONDS", 5.0)
+
+    nodes.begin(*MEMBERS)
+    with pytest.raises(NotDoneError, match="n3 has stopped replying"):
+        nodes.wipe(progress=stop_a_node)
+
+
+def test_a_wipe_fails_immediately_if_the_votes_are_the_only_second_copy(nodes):
+    nodes.begin("a1", "a2", "a3", "p1")
+    with pytest.raises(NotDoneError, match=r"until 2 nodes have the log on disk, and only 1 can \(p1\)"):
+        nodes.wipe()
+
+
+def test_each_obstacle_is_named_and_the_next_wipe_succeeds(nodes, monkeypatch):
+    nodes.begin("n1", "l1")
+    for name, problem in ("n1/set-aside-1", "n1 has former stores"), ("l1/acceptor.sqlite3", "l1 has the store"):
+        (nodes.directory / name).touch()
+        with pytest.raises(NotDoneError, match=problem):
+            nodes.wipe()
+        (nodes.directory / name).unlink()
+    for target, value, problem in (
+        ("rebuild._RESERVED_BYTES", 10**18, r"l1 needs [\d,]+ MB of free disk space"),
+        ("database.overwrite_with_copy", lambda *_: False, "n1 ran out of disk space"),
+    ):
+        with monkeypatch.context() as patch:
+            patch.setattr(f"redpaxos.actors.storage.{target}", value)
+            with pytest.raises(NotDoneError, match=problem):
+                nodes.wipe()
+    with pytest.raises(NotDoneError, match=r"after 0.1 s, it is still waiting"):
+        nodes.wipe(timeout=0.1)
+    assert (nodes.wipe(), nodes.holding()) == (["l1", "n1"], [])
