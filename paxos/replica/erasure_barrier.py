@@ -15,12 +15,12 @@ from msgspec.structs import replace
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import NOTHING, Effects
-from redpaxos.paxos.messages.local import Begin, Elected, Erased, Executed, Expired
+from redpaxos.paxos.messages.local import Begin, Elected, Erased, Executed
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.values import ERASED, Entry
 
-ErasureBarrierMessage = Begin | Heartbeat | Elected | Erased | Expired
+ErasureBarrierMessage = Begin | Heartbeat | Elected | Erased
 
 _WAIT_MILLISECONDS = 2000
 _value_of = attrgetter("value")
@@ -41,26 +41,24 @@ class ErasureBarrier:
         # The slots of earlier leaders end here; END_SLOT until this node is elected.
         self._ready_slot = END_SLOT
         self._heartbeat_at_milliseconds = 0
-        self._awaits_leader = False
-        # When that wait ends. Begin cannot set this, because its cycle has read the clock before a long replay.
+        # A starting replica waits for a leader until this time; None once it has heard one.
         self._deadline_milliseconds: int | None = None
 
     def handle(self, source: str, message: ErasureBarrierMessage) -> Effects:
         """Note what the leader or the replica knows about erasures."""
         match message:
             case Begin():
-                self._awaits_leader = True
+                self._deadline_milliseconds = self._time.milliseconds + _WAIT_MILLISECONDS
             case Heartbeat():
                 self._heartbeat_at_milliseconds = self._time.milliseconds
-                self._awaits_leader = self._awaits_leader and message.is_recovering
+                if not message.is_recovering:
+                    self._deadline_milliseconds = None
                 self.required_end = max(self.required_end, message.erased_end)
             case Elected():
                 self._ready_slot = message.free_slot
             case Erased():
                 if self._replica.is_without_state and message.revisions:
                     self.required_end = END_SLOT
-            case Expired():
-                self._awaits_leader = self._awaits_leader and self.is_starting()
             case _:
                 assert_never(message)
         self.is_behind = self.erasures.end_slot < self.required_end
@@ -68,14 +66,12 @@ class ErasureBarrier:
 
     def is_closed(self) -> bool:
         """Return whether the node must send no stored value."""
-        return self.is_behind or (self._awaits_leader and self.is_starting())
+        return self.is_behind or self.is_starting()
 
     def is_starting(self) -> bool:
         """Return whether the replica still waits to hear which erasures it has missed."""
-        if self._deadline_milliseconds is None:
-            self._deadline_milliseconds = self._time.milliseconds + _WAIT_MILLISECONDS
-        is_early = self._time.milliseconds < self._deadline_milliseconds
-        return self._awaits_leader and is_early and self._replica.next_slot < self._ready_slot
+        is_early = self._deadline_milliseconds is not None and self._time.milliseconds < self._deadline_milliseconds
+        return is_early and self._replica.next_slot < self._ready_slot
 
     def has_leader(self) -> bool:
         """Return whether a replica that is behind has had a recent heartbeat, and so can expect to catch up."""

@@ -10,6 +10,7 @@ The caller's side
     handles      what the parts of a client use to send operations, queries and status requests
     arguments    validates proposed values, ids and names
     json_checks  finds the values that cannot be sent as JSON
+    erased       the Decision of an erased entry
     json_values  decodes the values of entries
     invalid      explains why a value has the wrong type
     keywords     suggests a fix for an unknown keyword argument

@@ -7,6 +7,7 @@ consumer  runs a command for each entry of the log, and manages named consumers
 decree    lists and forgets decrees
 log       prints, follows and trims the log
 erase     `log erase`
+wipe      `log wipe`
 streams   `log streams` and `log import`
 kv        the key-value store
 lock      runs a command under a lock, and lists locks

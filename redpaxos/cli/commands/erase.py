@@ -40,7 +40,7 @@ def erase(
     if len(streams) > 1:
         raise click.UsageError("erase one --stream at a time")
     stream = streams[0] if streams else None
-    if bool(revisions) == (stream is not None) or (before is not None and stream is None):
+    if bool(revisions) == bool(streams) or (before is not None and not streams):
         raise click.UsageError("give either revisions, or --stream and optionally --before")
     with cluster.connect() as client:
         if stream is None:

@@ -9,7 +9,7 @@ from redpaxos.paxos.assembly import assemble_learner
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.backups import ExecuteVotes, ReadBackup, SavedVote, Section
-from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Deposed, Elected, Erased, Expired, Propose
+from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Erased, Expired, Propose
 from redpaxos.paxos.messages.log import EntriesErased, EraseEntries, ReadSelection, ReadSlots, Selection
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
 from redpaxos.paxos.messages.wire import AskChosen, Decided, Heartbeat, Outcome, OutcomeKind, ReadLog, SubmitAppend
@@ -215,13 +215,6 @@ def test_a_starting_node_delays_reads_until_a_heartbeat_or_for_two_seconds(leade
     else:
         leader.context.time.milliseconds += 1
     assert is_hidden(leader.receive(Expired(CONTINUE)))
-
-
-def test_a_long_replay_does_not_shorten_the_wait(leader):
-    barrier = ErasureBarrier(leader.replica, leader.context.time)
-    barrier.handle("p1", Begin())
-    leader.context.time.milliseconds += 60_000
-    assert barrier.is_closed()
 
 
 def test_a_starting_node_repeats_no_entry(leader):

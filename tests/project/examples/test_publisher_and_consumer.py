@@ -95,6 +95,9 @@ def test_a_second_run_adds_nothing_and_final_refusals_end_the_programs(redis_ser
         assert "the log begins at revision 3" in late.stderr
         with running("node", "consumer.js", nodes.name, "0", redis_server.url) as oldest:
             assert read_entries(oldest, 1)[0]["revision"] == 3
+        cluster.erase([3])
+        with running("node", "consumer.js", nodes.name, "3", redis_server.url) as later:
+            assert read_entries(later, 1)[0]["erased"]
 
 
 def test_changed_input_is_refused_before_anything_is_appended_and_longer_input_is_resumed(redis_server):
