@@ -7,6 +7,7 @@ from itertools import combinations
 
 import pytest
 
+import redpaxos.asyncio
 from redpaxos import RejectedError
 from tests.consumers.checker import entries_of
 from tests.consumers.workers import failing
@@ -105,3 +106,40 @@ def test_a_cancellation_inside_the_handler_is_a_failure(workers, is_async, concu
     workers.append(3)
     workers.drain(handle, attempts=1, is_async=is_async, concurrency=concurrency)
     assert [(each.revision, each.error) for each in workers.status().parked] == [(2, "CancelledError")]
+
+
+@pytest.mark.parametrize(("time_limit", "error"), [(None, "CancelledError"), (0.05, "TimeoutError")])
+def test_a_failed_task_group_does_not_make_a_later_call_end_the_run(workers, time_limit, error):
+    async def decline():
+        raise ValueError("declined")
+
+    async def handle(entry):
+        if entry.revision == 1:
+            async with asyncio.TaskGroup() as group:
+                group.create_task(decline())
+        await asyncio.sleep(3600 if time_limit else 0)
+        raise asyncio.CancelledError
+
+    workers.append(2)
+    workers.drain(handle, attempts=1, time_limit=time_limit)
+    assert workers.status().parked[1].error.startswith(error)
+
+
+@pytest.mark.parametrize("options", [{}, {"time_limit": 60}, {"concurrency": 2}], ids=str)
+@pytest.mark.parametrize("is_last_step", [False, True])
+def test_a_cancellation_ends_the_run_even_if_it_arrives_between_two_calls(workers, client, options, is_last_step):
+    async def main():
+        async def handle(entry):
+            if entry.revision == 1:
+                run.cancel()
+            if entry.revision > 1 or not is_last_step:
+                await asyncio.sleep(3600)
+
+        billing = redpaxos.asyncio.Client(client).consumer("billing")
+        run = asyncio.create_task(billing.run(handle, attempts=1, **options))
+        await asyncio.wait([run], timeout=60)
+        return run.cancelled()
+
+    workers.append(1, 2)
+    assert asyncio.run(main())
+    assert (workers.status().next_revision, workers.status().parked) == (2 if is_last_step else 1, [])
