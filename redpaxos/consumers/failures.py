@@ -2,6 +2,7 @@
 
 import logging
 import math
+import threading
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -93,8 +94,9 @@ def logging_end(name: str, *, follow: bool) -> Iterator[None]:
     """Log the error that ends a following worker, because a program rarely awaits the task or future that runs one."""
     try:
         yield
-    except Exception as error:
-        if follow:
+    except (Exception, SystemExit) as error:
+        ends_program = isinstance(error, SystemExit) and threading.current_thread() is threading.main_thread()
+        if follow and not ends_program:
             log.error("consumer %s: a worker has ended with %s", name, printable(_summary(error)))
         raise
 

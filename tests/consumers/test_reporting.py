@@ -2,6 +2,7 @@
 
 import json
 import subprocess
+import sys
 from pathlib import Path
 
 import pytest
@@ -48,6 +49,15 @@ def test_the_error_that_ends_a_following_worker_is_logged(workers, client, caplo
     assert isinstance(workers.runs[workers.start(is_async=is_async)].exception(60), TrimmedError)
     assert "consumer billing: a worker has ended with TrimmedError" in caplog.text
     assert workers.status().trimmed
+
+
+def test_an_exit_is_logged_if_it_ends_only_the_thread_of_a_worker(workers, caplog):
+    workers.append(1)
+    with pytest.raises(SystemExit):
+        workers.billing.run(lambda entry: sys.exit(2))
+    assert "has ended" not in caplog.text
+    assert isinstance(workers.runs[workers.start(lambda entry: sys.exit(2))].exception(60), SystemExit)
+    assert "consumer billing: a worker has ended with SystemExit: 2" in caplog.text
 
 
 @pytest.mark.needs("promtool")
