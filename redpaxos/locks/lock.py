@@ -18,7 +18,7 @@ from datetime import timedelta
 from functools import partial, wraps
 from types import TracebackType
 from typing import Never, ParamSpec, Self, TypedDict, TypeVar
-from weakref import WeakKeyDictionary
+from weakref import WeakKeyDictionary, ref
 
 from msgspec import UNSET, UnsetType
 
@@ -475,7 +475,8 @@ class Lock(ClaimQueue, Described):
             return mine  # If other calls have taken every candidate, an owner joins the release of its own permit.
         # A job also inherits the failure of its dispatcher, which may have found no permit for another job.
         is_stray = failed is not None and failed.runner == caller.runner
-        if (chosen.is_in_statement or is_stray) and not chosen.is_set():
+        is_in_statement = chosen.block is not None and chosen.block() is not None
+        if (is_in_statement or is_stray) and not chosen.is_set():
             chosen.is_released_by_other = True
             chosen.set()
         return chosen
@@ -590,7 +591,7 @@ class Lock(ClaimQueue, Described):
             block.held = holding
             block.end = partial(self._leave, holding, entry)
             holding.is_in_block = True
-            holding.is_in_statement = block.watch is not None
+            holding.block = ref(block)
 
     def _cancel_block(self, block: Block) -> None:
         """Undo what acquire() may have added, because `__enter__` raises and Python will not call `__exit__`.

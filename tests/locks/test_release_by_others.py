@@ -3,6 +3,7 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
 from contextvars import Context, copy_context
 from queue import SimpleQueue
 
@@ -67,6 +68,26 @@ def test_a_release_during_the_with_of_another_thread_is_a_loss(client, make):
         work()
     with lock:
         assert not lock.lost.is_set()
+
+
+def test_a_release_during_an_exit_stack_is_a_loss(client, make):
+    stack = ExitStack()
+    lock = stack.enter_context(make(client))
+    elsewhere(lock.release)
+    assert lock.lost.is_set()
+    with pytest.raises(RejectedError, match="is not held"):
+        stack.close()
+
+
+@pytest.mark.parametrize("passes_stack", [False, True])
+def test_a_handoff_out_of_an_exit_stack_is_no_loss(client, make, passes_stack):
+    with ExitStack() as stack:
+        lock = stack.enter_context(make(client))
+        lost = lock.lost
+        release = stack.pop_all().close if passes_stack else lock.release
+        stack.pop_all()
+    elsewhere(release)
+    assert (lost.is_set(), lock.claims()) == (False, [])
 
 
 def test_a_release_during_the_with_of_another_task_is_a_loss(client, make):
