@@ -7,7 +7,7 @@ from datetime import timedelta
 from typing import Any, Unpack, overload
 
 from redpaxos.consumers.failures import logging_end
-from redpaxos.consumers.job import Duration, Options, RunArguments, checked_options
+from redpaxos.consumers.job import Options, RunArguments, checked_options
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.consumers.status import ConsumerStatus, status_of
 from redpaxos.consumers.worker import Worker
@@ -71,8 +71,8 @@ class Consumer(Described):
         follow: bool = True,
         concurrency: int | None = None,
         batch: int | None = None,
-        time_limit: "Duration | None" = None,
-        retry_parked: "Duration | None" = None,
+        time_limit: float | timedelta | None = None,
+        retry_parked: float | timedelta | None = None,
         fail_fast: bool = False,
     ) -> None:
         """Be a worker until stop(): call `handler(entry)` for a share of the streams that begin with `prefix`.

@@ -11,8 +11,6 @@ from redpaxos.rpc.futures import Reply, checked_seconds
 from redpaxos.rpc.log_reader import LogReader
 from redpaxos.rpc.selection_reader import SelectionReader
 
-Duration = float | timedelta
-
 RUNNING_COUNT = 1000
 """The most entries in a worker's running calls."""
 
@@ -25,8 +23,8 @@ class RunArguments(TypedDict, total=False):
     attempts: int
     follow: bool
     concurrency: int | None
-    time_limit: Duration | None
-    retry_parked: Duration | None
+    time_limit: float | timedelta | None
+    retry_parked: float | timedelta | None
     fail_fast: bool
 
 
@@ -58,8 +56,8 @@ def checked_options(
     follow: bool,
     concurrency: int | None,
     batch: int | None,
-    time_limit: Duration | None,
-    retry_parked: Duration | None,
+    time_limit: float | timedelta | None,
+    retry_parked: float | timedelta | None,
     fail_fast: bool,
     can_interrupt: bool,
 ) -> Options:
@@ -87,7 +85,7 @@ def checked_options(
     return options
 
 
-def _optional_seconds(name: str, duration: Duration | None) -> float:
+def _optional_seconds(name: str, duration: float | timedelta | None) -> float:
     if duration is None:
         return 0.0
     if not (seconds := checked_seconds(name, duration)):

@@ -91,6 +91,8 @@ async def call_all_methods(subject, values):
         if "wait" in durations:
             durations.pop("blocking_timeout", None)  # The two exclude each other.
         arguments = dict.fromkeys(durations, MOMENT)
+        if "handler" in method.__annotations__:
+            arguments["follow"] = False  # A following worker would never return.
         for each in list(inspect.signature(method).parameters.values())[1:]:
             if each.default is each.empty and each.name not in durations and each.kind.name[:3] != "VAR":
                 arguments[each.name] = values[each.name]
@@ -113,7 +115,7 @@ class Empty:
 def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path):
     values = {"name": "n", "key": "k", "value": "v", "prefix": "p", "node": "n1", "conditions": [], "then": []}
     values |= dict.fromkeys(("token", "revision", "before", "permits", "parties"), 1)
-    values |= {"command": b"c", "question": b"q", "kind": Empty, "values": ["v"], "id": "i"}
+    values |= {"command": b"c", "question": b"q", "kind": Empty, "values": ["v"], "id": "i", "handler": repr}
     called = {DropIn, AsyncDropIn, Redis}  # They have a test of their own.
 
     async def call(subjects, **more):
