@@ -112,7 +112,7 @@ class Empty:
 
 
 @pytest.mark.slow
-def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path):
+def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path, redpaxos_network):
     values = {"name": "n", "key": "k", "value": "v", "prefix": "p", "node": "n1", "conditions": [], "then": []}
     values |= dict.fromkeys(("token", "revision", "before", "permits", "parties"), 1)
     values |= {"command": b"c", "question": b"q", "kind": Empty, "values": ["v"], "id": "i", "handler": repr}
@@ -138,7 +138,7 @@ def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path):
             await call([node])
         async with redpaxos.asyncio.serve("n1", data_dir=tmp_path, **options) as node:
             await call([node])
-        network = textbook.memory_network()
+        network = redpaxos_network
         roles = (textbook.Acceptor, textbook.Proposer, textbook.Learner)
         members = [stack.enter_context(role.start(network, 1, [1])) for role in roles]
         await call([stack.enter_context(network.record()), network, *members], kind="chosen")
