@@ -57,8 +57,8 @@ class ErasureBarrier:
             case Elected():
                 self._ready_slot = message.free_slot
             case Erased():
-                if self._replica.is_without_state and message.revisions:
-                    self.required_end = END_SLOT
+                is_missed = self._replica.is_without_state and message.revisions
+                self.required_end = END_SLOT if is_missed else self.required_end
             case _:
                 assert_never(message)
         self.is_behind = self.erasures.end_slot < self.required_end
