@@ -58,8 +58,8 @@ def require_usable(predecessor: Predecessor, state: State) -> None:
         raise NoPredecessorError(f"{name} was written by redpaxos 0.{former.release}, which saves no times")
     if not former.has_quorum:
         raise NoPredecessorError(f"{name} was taken without a quorum, and may have writes that failed")
-    # If all nodes return to snapshots of their volumes, the cluster keeps its id, and uses revisions again.
-    is_ahead = former.slot > moment.slot or former.log_revision >= moment.end_revision
+    # If all nodes return to snapshots of their volumes, the cluster keeps its id, and uses slots and revisions again.
+    is_ahead = former.log_revision >= moment.end_revision or former.slot > state.slot_after(former.log_revision)
     if is_ahead or state.time_of(former.log_revision) not in (0, former.last_time):
         raise NoPredecessorError(f"{name} has writes that the cluster lacks")
     if former.erased_count != moment.erased_count:

@@ -164,6 +164,12 @@ class State(ABC):
         entries = self._read(Section.LOG_SAMPLE, revision).entries
         return next((entry.time for entry in entries if entry.revision == revision), 0)
 
+    def slot_after(self, revision: int) -> int:
+        """Return the slot of the first stored entry after this revision, but at most the moment's slot."""
+        has_later = revision + 1 < self.moment.end_revision
+        entries = self._read(Section.LOG_SAMPLE, revision + 1).entries if has_later else ()
+        return min(entries[0].slot, self.moment.slot) if entries else self.moment.slot
+
     def sparse_entries(self) -> Iterator[EntryRecord]:
         """Like entries(), but yield only what remains of the trimmed entries."""
         for entries in by_command(self.entries(lists_removed=False)):

@@ -258,6 +258,43 @@ def test_keep_counts_full_backups_however_the_clock_moves(folder, monkeypatch, s
     assert (last.header.previous, folder.restorable()) == (third[-1].name, {*third, last.path})
 
 
+@pytest.mark.parametrize("file_count", [1, 3])
+def test_a_damaged_full_backup_does_not_displace_an_intact_one(folder, file_count):
+    intact, damaged = folder.chain(2), folder.chain(file_count)
+    FAULTS["damaged"](damaged[0])
+    for _ in range(2):
+        warnings = folder.add(keep=2).warnings
+        assert whole(intact[-1]).header.base == intact[0].name
+        assert f"{damaged[0]} does not count" in warnings[-1]
+    folder.chain(1, keep=2)
+    assert not folder.restorable() & {*intact, *damaged}
+
+
+def test_a_changed_full_backup_is_verified_however_old_it_is(folder):
+    intact, damaged, _ = (folder.chain(2) for _ in range(3))
+    FAULTS["damaged"](damaged[0])
+    folder.chain(1, keep=3)
+    assert whole(intact[-1]).header.base == intact[0].name
+
+
+@pytest.mark.parametrize("index", [0, 1], ids=["base", "middle"])
+def test_an_increment_of_a_silently_corrupted_chain_deletes_nothing(folder, monkeypatch, index):
+    monkeypatch.setattr("redpaxos.admin.backup.predecessor.stamp_of", lambda _: "unchanged")
+    intact, corrupted = folder.chain(2), folder.chain(3)
+    FAULTS["damaged"](corrupted[index])
+    with pytest.raises(NotDoneError, match=corrupted[index].name):
+        folder.add(keep=1)
+    assert set(folder.path.iterdir()) == {*intact, *corrupted}
+
+
+def test_a_chain_ends_if_the_cluster_has_used_its_last_slots_again(folder):
+    """The nodes have returned to snapshots of their volumes, and have lost only writes to keys."""
+    base = folder.add().path
+    folder.client.stream("after-rollback").append(1)
+    rewrite(base, slot=backup_of(folder.client).header.slot)
+    assert content_of(whole(folder.add().path)) == content_of(backup_of(folder.client))
+
+
 def test_an_interrupted_deletion_leaves_only_restorable_files(folder, monkeypatch):
     files = folder.chain(4)
 
