@@ -4,9 +4,11 @@ import os
 import shutil
 import subprocess
 import sys
+import threading
 from contextlib import suppress
 
 from redpaxos.cli import guardian
+from redpaxos.cli.child_process import die_with
 from redpaxos.consumers.failures import CommandError
 from redpaxos.consumers.handlers import UnusableHandlerError
 from redpaxos.paxos.groups import LOG
@@ -68,9 +70,16 @@ class EntryCommand:
 
     def _start(self) -> "subprocess.Popen[bytes]":
         name = self._command[0]
+        # The kernel also ends a command if the guardian is killed with this process. Concurrent runs, which start on
+        # other threads, must not run Python code between fork and exec.
+        is_serial = threading.current_thread() is threading.main_thread()
         try:
             return subprocess.Popen(
-                self._command, stdin=subprocess.PIPE, env=self._environment, start_new_session=self._has_group
+                self._command,
+                stdin=subprocess.PIPE,
+                env=self._environment,
+                start_new_session=self._has_group,
+                preexec_fn=die_with(os.getpid()) if is_serial else None,  # noqa: PLW1509
             )
         except OSError as error:
             # For a script whose interpreter is missing, the error seems to say that the script itself is.

@@ -1,6 +1,6 @@
 """A program that kills the commands of `consumer run` once that process has ended, even by SIGKILL.
 
-Linux could do so itself, but asking it takes Python code between fork and exec, which can deadlock beside threads.
+Asking Linux to do so takes Python code between fork and exec, which can deadlock if several threads start commands.
 Each line of the input is `add TARGET` or `remove TARGET`, where a target is a process id or a negated group id.
 This file runs without site-packages, so it imports only the standard library.
 """

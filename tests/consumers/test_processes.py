@@ -1,9 +1,12 @@
 """The command line, also with one process for each role under the manual's ACL, and earlier releases."""
 
 import json
+import os
+import signal
 import subprocess
 import sys
 from contextlib import closing
+from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
@@ -109,6 +112,15 @@ def test_commands_run_in_batches_and_end_at_their_time_limit_or_with_their_worke
             assert killed.stdout.read(2) == "\n\n"
             killed.kill()
             killed.communicate(timeout=60)
+
+        if sys.platform == "linux":
+            with start("serial", "", "read -r entry; echo $$; exec sleep 100") as killed:
+                command = killed.stdout.readline().strip()
+                children = Path(f"/proc/{killed.pid}/task/{killed.pid}/children").read_text().split()
+                (guardian,) = set(children) - {command}
+                os.kill(int(guardian), signal.SIGKILL)
+                killed.kill()
+                killed.communicate(timeout=60)
 
 
 def test_a_worker_of_release_9_takes_over_the_streams_that_others_have_passed(redis_server, tmp_path, releases):
