@@ -38,8 +38,11 @@ _DISK_LOSSES = {"wipe", "wrong disk", "old copy", "old log", EMPTIED, FLIPPED, S
 
 
 def can_count_copies(plan: Plan) -> bool:
-    """Return whether the members stay the same, and only the faults of runs/retirements.py lose or damage data."""
-    return (_MEMBER_CHANGES | _DISK_LOSSES).isdisjoint(fault.kind for fault in plan.faults)
+    """Return whether the members stay the same, and only the faults of runs/retirements.py lose or damage data.
+
+    The disks must be simulated, because the checker does not see when the snapshot of a real store is synced.
+    """
+    return not plan.has_real_stores and (_MEMBER_CHANGES | _DISK_LOSSES).isdisjoint(fault.kind for fault in plan.faults)
 
 
 class _SyncedLog(Struct):

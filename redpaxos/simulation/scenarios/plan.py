@@ -210,7 +210,7 @@ class Plan(Struct, frozen=True):
     busy_chance: float = 0.0
     # Whether the object of a replicated class is reloaded from its stored form after each call.
     reloads_classes: bool = False
-    # Whether the run counts the copies of acknowledged entries (checkers/durability.py), if its faults allow that.
+    # Whether the run counts the copies of acknowledged entries (checkers/durability.py), where that is possible.
     counts_copies: bool = True
 
 
