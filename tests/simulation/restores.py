@@ -30,7 +30,7 @@ from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Command
-from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER
+from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER, LinkPlan, NodePlan, Plan
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.forgetting import truncating
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
@@ -258,6 +258,14 @@ def plan_with_restore(seed):
 def run(seed):
     """Run the restore of this seed."""
     return RestoreSimulation(plan_with_restore(seed)).run()
+
+
+def run_on_slow_links(seed):
+    """Run a restore without faults, which begins while commands are in flight."""
+    members = ("n1", "n2", "n3")
+    nodes = tuple(map(NodePlan, members))
+    plan = Plan(seed, nodes, members, links=LinkPlan(spread_seconds=0.02), chaos_seconds=6, core=members)
+    return RestoreSimulation(upgraded(plan)).run()
 
 
 def try_some(first, end):

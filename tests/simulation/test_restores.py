@@ -4,20 +4,15 @@ from collections import Counter
 
 import pytest
 
-from redpaxos.simulation.scenarios.plan import LinkPlan, NodePlan, Plan
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
-from tests.simulation.restores import RestoreSimulation, try_some
+from tests.simulation.restores import run_on_slow_links, try_some
 
 pytestmark = pytest.mark.slow
-MEMBERS = ("n1", "n2", "n3")
 
 
 def test_clients_wait_for_a_restore_on_slow_links():
-    nodes = tuple(map(NodePlan, MEMBERS))
     fired = Counter()
     for seed in range(8):
-        plan = Plan(seed, nodes, MEMBERS, links=LinkPlan(spread_seconds=0.02), chaos_seconds=6, core=MEMBERS)
-        result = RestoreSimulation(upgraded(plan)).run()
+        result = run_on_slow_links(seed)
         assert result.violation is None, result.report()
         fired += result.fired
     assert fired["restore started"] > fired["restore finished"] > 0

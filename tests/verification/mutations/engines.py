@@ -15,10 +15,10 @@ from tests.simulation.classes.running import run as run_classes
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
 from tests.simulation.reduced_slots import run_checked
-from tests.simulation.restores import run as run_restore
+from tests.simulation.restores import run_on_slow_links
 from tests.simulation.situations import SITUATIONS
 from tests.simulation.situations import run as run_situation
-from tests.simulation.streams import plan_with_streams
+from tests.simulation.stream_plans import plan_on_disk
 from tests.simulation.wrong_clocks import ClockSimulation, plan_with_wrong_clocks
 from tests.verification.mutations.catalogue import classes
 from tests.verification.mutations.catalogue.all import BY_NAME
@@ -63,9 +63,9 @@ FEATURES = {
     "clocks": Feature(
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)
     ),
-    "restores": Feature(run_restore, ("paxos.",)),
+    "restores": Feature(run_on_slow_links, ("paxos.",)),
     "reduced": Feature(lambda seed: run_checked(seed)[0], ("paxos.",)),
-    "streams": Feature(lambda seed: run(plan=plan_with_streams(seed)), ("paxos.", "actors.storage.")),
+    "streams": Feature(lambda seed: run(plan=plan_on_disk(seed)), ("paxos.", "actors.storage.")),
 }
 
 
