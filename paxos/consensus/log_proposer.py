@@ -40,6 +40,8 @@ LogProposerMessage = (
     PhaseMessage | Chosen | Executed | Propose | Piggyback | Withdraw | PauseProposing | ResumeProposing | Expired
 )
 
+_COMMAND_TYPES = frozenset(get_args(LogCommand))
+
 
 class LogProposer(Proposer):
     """The log's proposer on one node."""
@@ -112,7 +114,9 @@ class LogProposer(Proposer):
             return NOTHING
         # Proposals that the retry timer found unanswered are sent again a few at a time, before new ones.
         resent = phase.accepts(phase.continue_resend(self.next_slot), self.next_slot) if phase.lost else ()
-        awaits_readings = self.majority_clock.awaits_readings()
+        # Only entries have a time, so operations alone never wait for the clocks.
+        has_commands = not _COMMAND_TYPES.isdisjoint(map(type, self.queue.actions))
+        awaits_readings = has_commands and self.majority_clock.awaits_readings()
         proposals = self.majority_clock.request_readings() if awaits_readings else super().flush()
         if not resent:
             return proposals
