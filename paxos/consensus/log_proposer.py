@@ -223,6 +223,10 @@ class LogProposer(Proposer):
         phase.is_paused = is_paused
         return sending_local(NothingInFlight()) if is_paused and not phase.in_flight else NOTHING
 
+    def values_in_flight(self) -> dict[int, bytes]:
+        """Return the values that this leader has proposed and not yet learned, by slot."""
+        return self.phase.in_flight if isinstance(self.phase, Leading) else {}
+
     # ---- for the leader's fast path (paxos/fast_path.py), which proposes one operation without this role ---------
 
     def would_propose_alone(self) -> bool:

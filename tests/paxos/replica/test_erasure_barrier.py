@@ -1,0 +1,50 @@
+"""A node that has missed an erasure does not publish the value, although no heartbeat has named that erasure."""
+
+import pytest
+
+from redpaxos.paxos.ballot import END_SLOT, Ballot
+from redpaxos.paxos.messages.local import StartCampaign
+from redpaxos.paxos.messages.wire import Decided, Heartbeat, Prepare, Promise, Vote
+from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.values import Command, Erase
+from tests.paxos.requests.append_leader import Announcing, published
+
+FORMER = Ballot(1, "p2")
+ENTRY = encode_batch(FORMER, (Command("first", b'"secret"'),))
+
+
+def promise_for(node, revisions):
+    """Start a campaign, and return a promise with votes for an entry, an erasure and another entry."""
+    prepare = next(each for each in node.receive(StartCampaign(FORMER)) if isinstance(each, Prepare))
+    values = ENTRY, encode_batch(FORMER, (Erase(revisions),)), encode_batch(FORMER, (Command("last", b'"kept"'),))
+    return Promise(prepare.ballot, 0, END_SLOT, tuple(Vote(slot, FORMER, value) for slot, value in enumerate(values)))
+
+
+@pytest.mark.parametrize(("revisions", "announced"), [((1,), ["kept"]), ((), ["secret", "kept"])])
+def test_a_new_leader_does_not_announce_what_it_is_about_to_erase(revisions, announced):
+    node = Announcing()
+    promise = promise_for(node, revisions)
+    for acceptor in ("a1", "a2"):
+        node.receive(promise, acceptor)
+    assert [text["value"] for _, text in node.announced] == announced
+
+
+def test_only_a_later_leader_ends_the_wait_for_an_erasure_that_is_never_chosen():
+    node = Announcing()
+    promise = promise_for(node, (1,))
+    for acceptor in ("a1", "a2"):
+        node.roles.handle(acceptor, promise)
+    barrier = node.roles.role(ErasureBarrier)
+    barrier.handle("p2", Heartbeat(FORMER, 0))
+    assert barrier.is_closed()
+    barrier.handle("p2", Heartbeat(Ballot(9, "p2"), 0))
+    assert not barrier.is_closed()
+
+
+def test_a_starting_node_does_not_repeat_an_entry_that_it_learns_without_a_leader():
+    node = Announcing()
+    node.restart(awaits_heartbeat=True)
+    node.receive(published({"id": "first", "value": 0}))
+    node.receive(Decided(FORMER, 0, ENTRY), "p2")
+    assert {text["reason"].partition(":")[0] for _, text in node.announced} == {"unknown"}
