@@ -12,7 +12,7 @@ import msgspec
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.wire import NO_PREDECESSOR, Outcome, OutcomeKind, SubmitAppend
-from redpaxos.paxos.values import Append, Entry, LogCommand
+from redpaxos.paxos.values import ERASED, Append, Entry, LogCommand
 from redpaxos.simulation.checkers.facts import Fail, Group, Refusal, as_append, streams_of
 from redpaxos.simulation.world.trace import render
 
@@ -27,8 +27,9 @@ class ChosenText(msgspec.Struct):
     slot: int
     revision: int
     id: str | None
-    value: msgspec.Raw
     ballot: Ballot
+    value: msgspec.Raw = msgspec.Raw()
+    erased: bool = False
     count: int = 0
     time: int = 0
     stream: str = ""
@@ -40,7 +41,8 @@ class ChosenText(msgspec.Struct):
     @property
     def entry(self) -> Entry:
         """Return the entry that the text shows."""
-        content = self.id or "", bytes(self.value), self.count
+        value = ERASED if self.erased and not self.value else bytes(self.value)
+        content = self.id or "", value, self.count
         return Entry(self.revision, self.slot, self.ballot, *content, self.time, self.stream, self.version)
 
 
@@ -214,12 +216,15 @@ class AppendChecker:
     def _wrong_final_rejection(self, append: Append, reason: str) -> str:
         """Check a rejection that is not due to a failed condition.
 
-        If the rejection names a trimmed entry, that entry must have the append's id. Any other rejection means that the
-        append is invalid, so the append must not be in the log.
+        If the rejection names a trimmed or erased entry, that entry must have the append's id. Any other rejection
+        means that the append is invalid, so the append must not be in the log.
         """
         if repeat := _TRIMMED_REPEAT.search(reason):
             revision = int(repeat[1])
-            is_trimmed = revision < self._log.first_revision and revision in self._log.appended
-            return "" if is_trimmed and self._log.appended[revision].id == append.id else "no trimmed entry has its id"
+            executed = self._log.appended.get(revision)
+            if executed is None or executed.id != append.id:
+                return "that entry does not have its id"
+            is_erased = any(revision + offset in self._log.erased for offset in range(len(executed.values)))
+            return "" if is_erased or revision < self._log.first_revision else "no trimmed or erased entry has its id"
         self._invalid.add(append)
         return "the log has it" if append in self._log.appended.values() else ""

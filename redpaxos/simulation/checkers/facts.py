@@ -3,10 +3,12 @@
 These facts are derived from all disk writes and messages. This module shares no code with the roles under test, except
 the encoding of batches.
 
-A `Trim` in a slot's batch drops the oldest log entries and expires old ids.
+A `Trim` in a slot's batch drops the oldest log entries and expires old ids. An `Erase` lets nodes replace the values
+of its entries by a placeholder. The facts keep every value.
 """
 
 from collections.abc import Callable
+from itertools import product
 from typing import Literal
 
 from msgspec import Struct
@@ -19,7 +21,7 @@ from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.slots.forms import Form, form_by_header
 from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
 from redpaxos.paxos.storage.records import Voted
-from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand, Part, Trim
+from redpaxos.paxos.values import ERASED, Append, Batch, Command, Entry, Erase, LogCommand, Part, Trim
 from redpaxos.simulation.checkers.reduced_slots import is_reduced_form
 from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, ReferenceReplica
 from redpaxos.simulation.world.trace import render
@@ -95,6 +97,8 @@ class Group:
         self.first_revision = 1
         # The ids of entries below this revision may be used again.
         self.first_id_revision = 1
+        # The slot that first erased each revision.
+        self.erased: dict[int, int] = {}
         # The revision after the latest entry that a node has reported to a client or on a JSON channel.
         self.reported_end = 1
         # The query results returned by the runners of replicated classes, by machine, state version and query.
@@ -120,17 +124,29 @@ class Group:
         form = form_by_header(value)
         if form is Form.REDUCED:
             entries = [entry for entry in self.entries if entry.slot == number]
-            return bool(entries) and is_reduced_form(value, self.slots[number].value, entries, self.first_revision)
+            chosen_value = self.slots[number].value
+            return bool(entries) and is_reduced_form(value, chosen_value, entries, self.first_revision, self.erased)
         # `first_revision` is 1 until the first trim, and only an executed slot can have been trimmed.
         may_be_trimmed = number < self.chosen_through and self.first_revision != 1
         is_right_form = self._is_compacted_form if form is Form.COMPACTED else self._is_trimmed_form
         return may_be_trimmed and is_right_form(number, decode_batch(value))
 
+    def unmasked(self, entry: Entry, placeholder: bytes = ERASED) -> Entry:
+        """Return a reported entry with its value in place of the placeholder, but only if the log has erased it."""
+        is_masked = entry.value == placeholder and entry.revision in self.erased
+        return replace(entry, value=self.entries[entry.revision - 1].value) if is_masked else entry
+
     def trimmed_forms(self, entry: Entry) -> set[bytes]:
         """Return the placeholders that a response may carry for a trimmed entry, alone or as part of a batch."""
         start = next(revision for revision in range(entry.revision, 0, -1) if revision in self.appended)
-        together = trimmed_values(self.appended[start].values)[entry.revision - start]
-        return {trimmed_value(entry.value), together or NO_DIGEST}
+        together = {digests[entry.revision - start] or NO_DIGEST for digests in self._possible_digests(start)}
+        return {trimmed_value(entry.value), *together}
+
+    def _possible_digests(self, start: int) -> set[tuple[bytes, ...]]:
+        """Return the trimmed forms of the command at this revision. A wipe may have preceded the trim."""
+        values = enumerate(self.appended[start].values, start)
+        choices = [(value, ERASED) if revision in self.erased else (value,) for revision, value in values]
+        return set(map(trimmed_values, product(*choices)))
 
     def _is_compacted_form(self, number: int, found: Batch) -> bool:
         """Return whether a batch holds the slot's entries in trimmed form, with the correct ids and digests."""
@@ -143,7 +159,7 @@ class Group:
                 right = self.appended.get(revision)
                 if right is None or _count_of(command) != right.count:
                     return False
-                if command.values != trimmed_values(right.values):
+                if command.values not in self._possible_digests(revision):
                     return False
             revision += len(command.values)
         same = Execution(execution.first_revision, revision - execution.first_revision, tuple(with_ids))
@@ -210,6 +226,8 @@ class Group:
         for trim in (action for action in batch.actions if isinstance(action, Trim)):
             self.first_revision = max(self.first_revision, trim.first_revision)
             self.first_id_revision = max(self.first_id_revision, trim.first_id_revision)
+        for erase in (action for action in batch.actions if isinstance(action, Erase)):
+            self.erased = dict.fromkeys(erase.revisions, number) | self.erased
         # The ids of a decree are never queried, so replicas do not store them.
         written = () if is_decree(self.name) else tuple(new_ids)
         self.executions.append(Execution(first_revision, len(self.entries) + 1 - first_revision, written))

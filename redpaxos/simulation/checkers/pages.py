@@ -8,6 +8,7 @@ page on the JSON channel must include every entry that any node had reported bef
 from collections.abc import Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, Selection
 from redpaxos.paxos.values import Entry
@@ -127,6 +128,7 @@ class PageChecker:
             return "a refusal has entries" if page.entries else ""
         if selection.limit and len(page.entries) > selection.limit:
             return f"it has {len(page.entries)} entries"
+        page = replace(page, entries=tuple(map(self._log.unmasked, page.entries)))
         return self._wrong_stream_page(selection, page) if selection.stream else self._wrong_log_page(selection, page)
 
     def _wrong_stream_page(self, selection: Selection, page: SelectedPage) -> str:

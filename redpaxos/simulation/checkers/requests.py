@@ -19,7 +19,7 @@ from redpaxos.paxos.machines.kv.messages import (
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.sessions import raised_in
-from redpaxos.paxos.values import Append, Entry, LogCommand
+from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, Append, Entry, LogCommand
 from redpaxos.simulation.checkers.appends import AppendChecker
 from redpaxos.simulation.checkers.facts import Fail, Group, as_append
 from redpaxos.simulation.checkers.leases import LeaseChecker
@@ -142,8 +142,9 @@ class RequestChecker:
         """Check an entry that a node reports as part of the log.
 
         If `answers_id` is set, the entry is the response to a command. It may then be trimmed, and carry a digest
-        instead of its value.
+        instead of its value. An erased entry may carry a placeholder.
         """
+        entry = self._group(group).unmasked(entry, ERASED_IN_OUTCOME if answers_id else ERASED)
         known = self._group(group).entries
         self._group(group).reported_end = max(self._group(group).reported_end, entry.revision + 1)
         expected = known[entry.revision - 1] if 0 < entry.revision <= len(known) else None

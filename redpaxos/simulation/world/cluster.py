@@ -72,6 +72,8 @@ class SimulatedCluster:
         self.busy_chance = 0.0
         # Whether the object of a replicated class is reloaded from its stored form after each call.
         self.reloads_classes = False
+        # Whether the stores list the non-members for a wipe. That extra write would change the runs of known seeds.
+        self.lists_non_members = False
         # Called for everything that a node writes.
         self.disk_observer: DiskObserver = NullObserver()
         # Makes the disk of a store on first use.

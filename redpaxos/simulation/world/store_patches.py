@@ -40,6 +40,9 @@ def reporting_syncs(file_system: FileSystem) -> contextlib.AbstractContextManage
             ("redpaxos.actors.storage.write_behind", "Worker", SynchronousExecutor),
             ("redpaxos.actors.storage.snapshot_file", "Worker", SynchronousExecutor),
             ("redpaxos.actors.storage.id_files", "Worker", SynchronousExecutor),
+            ("redpaxos.actors.cycles.wipe_driver", "Worker", SynchronousExecutor),
+            # The files may be on a small disk in memory.
+            ("redpaxos.actors.storage.rebuild", "_RESERVED_BYTES", 0),
             ("redpaxos.actors.storage.database", "_FIRST_BITS", _FILTER_BITS),
         )
     )

@@ -1,0 +1,59 @@
+"""Simulated clusters hide and wipe the erased values, and keep all others."""
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from redpaxos.simulation.scenarios.fault_kinds import REMOVED, REPLACED, ROW_REPAIRED
+from tests.simulation.erasures.plans import KINDS, plan_with_erasures
+from tests.simulation.erasures.running import ErasureSimulation, run
+
+pytestmark = [pytest.mark.slow, pytest.mark.timeout(600)]
+
+EVENTS = {
+    *(f"hidden in {path}" for path in ("LogPage", "SelectedPage", "SlotsPage", "BackupPage", "Outcome", "JSON text")),
+    *(f"wiped slot {how}" for how in ("purged", "learned", "repaired")),
+    "wipe begun during the faults",
+    "wipe with an absent node",
+    "flipped erasure found",
+    "value searched for",
+    "crash",
+    "state lacked",
+    "unsynced writes torn",
+    ROW_REPAIRED,
+    REPLACED,
+    REMOVED,
+}
+
+
+def test_only_erased_values_go():
+    """Run each kind of fault in both layouts, and then more seeds until every event has occurred."""
+    fired = Counter()
+    for seed in range(120):
+        result = run(seed)
+        assert result.violation is None, result.report()
+        assert result.fired["value erased"]
+        assert result.fired["wipe finished"]
+        fired += result.fired
+        if seed + 1 >= 2 * len(KINDS) and fired.keys() >= EVENTS:
+            return
+    pytest.fail(f"no run had {EVENTS - fired.keys()}")
+
+
+class _CutOffAcceptor(ErasureSimulation):
+    """A run with only one wipe, during which an acceptor does not hear that it may delete its votes."""
+
+    def _wipe_at_random(self, client):
+        pass
+
+    def _hinder_wipe(self, client):
+        self._cut_off("a1", 5.0)
+
+
+def test_a_wipe_waits_for_an_acceptor_that_is_cut_off():
+    plan = plan_with_erasures(len(KINDS))
+    result = _CutOffAcceptor(replace(plan, faults=(), settings=replace(plan.settings, kept_log_bytes=1 << 20))).run()
+    assert result.violation is None, result.report()
+    assert result.fired["message into a cut link"]
+    assert result.fired["value searched for"]
