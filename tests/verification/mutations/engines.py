@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from redpaxos.simulation.runs.simulation import Result, run
 from tests.recipes.simulation import run as run_recipe
 from tests.simulation.classes.running import run as run_classes
+from tests.simulation.erasures.running import run as run_erasures
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
 from tests.simulation.reduced_slots import run_checked
@@ -63,6 +64,7 @@ FEATURES = {
     "clocks": Feature(
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)
     ),
+    "erasures": Feature(run_erasures, ("paxos.", "actors.cycles.wipe_driver", "actors.storage.", "client.")),
     "restores": Feature(run_on_slow_links, ("paxos.",)),
     "reduced": Feature(lambda seed: run_checked(seed)[0], ("paxos.",)),
     "streams": Feature(lambda seed: run(plan=plan_on_disk(seed)), ("paxos.", "actors.storage.")),
