@@ -4,6 +4,7 @@ A notification's id is its revision in the log, so the ids may have gaps.
 """
 
 import math
+from functools import partial
 from itertools import islice, takewhile
 
 from eventsourcing.persistence import Notification, ProcessRecorder, Subscription
@@ -37,7 +38,10 @@ class Recorder(StreamRecorder, ProcessRecorder):
     @library_errors()
     def select_notifications(self, start, limit, stop=None, topics=(), *, inclusive_of_start=True):
         first = max(1, (start or 0) + (0 if inclusive_of_start else 1))
-        entries = self.cluster.log(first, prefix=self.prefix, limit=None if topics else limit, needs_quorum=True)
+        read = partial(self.cluster.log, first, prefix=self.prefix, needs_quorum=True)
+        entries = [] if topics else list(read(limit=limit))
+        if topics or any(entry.is_erased for entry in entries):
+            entries = read()  # Skipped entries must not count, because the library takes a short result for the end.
         entries = takewhile(lambda entry: stop is None or entry.revision <= stop, entries)
         return list(islice(to_notifications(entries, topics), limit))
 
@@ -46,7 +50,7 @@ class Recorder(StreamRecorder, ProcessRecorder):
         end = self.cluster.end_revision(needs_quorum=True)
         for power in range(end.bit_length() + 1):  # Search a tail of the log that doubles each time.
             entries = self.cluster.log(max(1, end - 2**power), prefix=self.prefix, needs_quorum=True)
-            if last := max((entry.revision for entry in entries), default=0):
+            if last := max((entry.revision for entry in entries if not entry.is_erased), default=0):
                 return last
         return None
 

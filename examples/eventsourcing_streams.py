@@ -2,12 +2,22 @@
 
 import math
 from contextlib import suppress
-from itertools import islice, pairwise, takewhile
+from itertools import islice, pairwise, takewhile, tee
 
 from eventsourcing.persistence import AggregateRecorder, IntegrityError, StoredEvent
 from eventsourcing_types import library_errors, to_fields, to_value
 
 import redpaxos
+
+
+def unless_erased(entries):
+    """Yield the entries, or nothing if all are erased. Erase an aggregate's snapshots together with its events.
+
+    If only some are erased, reading their values fails, because skipping them would give a wrong state.
+    """
+    ahead, entries = tee(entries)
+    if not all(entry.is_erased for entry in ahead):
+        yield from entries
 
 
 class StreamRecorder(AggregateRecorder):
@@ -26,9 +36,7 @@ class StreamRecorder(AggregateRecorder):
         # To take a snapshot, save() reads up to a version after its commit. That read must outlast an outage.
         options = {"limit": limit if desc else None} if lte is None else {"timeout": math.inf}
         entries = stream.read(backwards=True, needs_quorum=True, **options)
-        # An erased aggregate is not found, provided that its snapshots are erased too.
-        kept = (entry for entry in entries if not entry.is_erased)
-        newer = takewhile(lambda entry: gt is None or entry.value["number"] > gt, kept)
+        newer = takewhile(lambda entry: gt is None or entry.value["number"] > gt, unless_erased(entries))
         values = (entry.value for entry in newer if lte is None or entry.value["number"] <= lte)
         return [StoredEvent(*to_fields(value)) for value in islice(values if desc else reversed([*values]), limit)]
 

@@ -6,7 +6,7 @@ import threading
 from importlib import import_module
 
 import pytest
-from eventsourcing.application import Application
+from eventsourcing.application import AggregateNotFoundError, Application
 from eventsourcing.domain import Aggregate, event
 from eventsourcing.persistence import DataError
 from eventsourcing.tests import application, persistence
@@ -101,6 +101,30 @@ class Page(Aggregate):
     @event("Written")
     def write(self, text):
         self.text += text
+
+
+class TestErasedEvents(OnNewCluster):
+    def test_an_erased_aggregate_is_not_found_and_hides_no_other_notification(self):
+        with Application() as wiki:
+            pages = [Page() for _ in range(3)]
+            for page in pages:
+                wiki.save(page)
+            wiki.recorder.cluster.erase([1, 3])
+            with pytest.raises(AggregateNotFoundError):
+                wiki.repository.get(pages[0].id)
+            assert [each.id for each in wiki.recorder.select_notifications(1, limit=1)] == [2]
+            assert wiki.recorder.max_notification_id() == 2
+            with wiki.recorder.subscribe() as subscription:
+                assert next(subscription).id == 2
+
+    def test_an_aggregate_that_has_lost_only_its_last_event_does_not_get_an_earlier_state(self):
+        with Application() as wiki:
+            page = Page()
+            page.write("secret")
+            wiki.save(page)
+            wiki.recorder.cluster.erase([2])
+            with pytest.raises(DataError, match="revision 2 is erased"):
+                wiki.repository.get(page.id)
 
 
 @pytest.mark.server

@@ -107,7 +107,12 @@ def test_the_service_runs_on_six_actor_processes(folder, redis_server):
             actors.pop("p1").kill()
             eventually(lambda: request("/orders/7/events", '{"type": "paid"}', "second") == {"version": 2}, SECONDS)
             eventually(lambda: request("/orders") == [ORDER | {"status": "paid", "version": 2}], SECONDS)
-        assert [entry.value["type"] for entry in client.log()] == ["placed", "paid"]
+            assert [entry.value["type"] for entry in client.log()] == ["placed", "paid"]
+            client.stream("order/7").erase()
+            assert request("/orders/7/events", PLACED, "third") == {"detail": "the order is erased"}
+        with serving(folder, variables | {"ORDERS_DB": "rebuilt.sqlite3", "ORDERS_CONSUMER": "rebuilt"}) as request:
+            eventually(lambda: request("/orders/8/events", PLACED, "first") == {"version": 1}, SECONDS)
+            eventually(lambda: request("/orders") == [ORDER | {"id": "8"}], SECONDS)
         assert not client.consumer("orders").status().workers
         for name, process in actors.items():
             process.terminate()
