@@ -15,6 +15,7 @@ from redis.exceptions import NoPermissionError
 
 import redpaxos
 from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.paxos.effects import EVERYONE, PROPOSERS
 from redpaxos.transport.open import open_transport
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.servers import RedisServer
@@ -76,6 +77,35 @@ def test_a_node_and_a_client_work_under_the_acl(guarded_server: RedisServer, tmp
                 assert client.propose("Hello, Paxos!").value == "Hello, Paxos!"
     finally:
         node.stop()
+
+
+@pytest.mark.slow
+@pytest.mark.server
+def test_a_publisher_can_neither_erase_nor_wipe(guarded_server: RedisServer, tmp_path: Path) -> None:
+    config = NodeConfig("n1", "demo", ("n1",))
+    node = Node(config, open_transport(url_of(guarded_server, "n1")), disk_stores(tmp_path, config))
+    door_url = url_of(guarded_server, "door")
+    with ExitStack() as stack:
+        node.start()
+        stack.callback(node.stop)
+        app = stack.enter_context(redpaxos.connect(url_of(guarded_server, "app"), cluster="demo", timeout=60))
+        app.propose("kept")
+        for call in (lambda client: client.erase([1]), lambda client: client.wipe(timeout=5)):
+            with pytest.raises(redpaxos.RedpaxosError, match=r"(?i)permission|ACL"), ExitStack() as attempt:
+                call(attempt.enter_context(redpaxos.connect(door_url, cluster="demo", timeout=5)))
+        door = stack.enter_context(redis.Redis.from_url(door_url))
+        for address in (PROPOSERS, EVERYONE):
+            with pytest.raises(NoPermissionError):
+                door.publish(f"redpaxos:{{demo.0}}:{address}:from:client-1", b"")
+        answers = stack.enter_context(door.pubsub())
+        answers.subscribe("redpaxos:demo:rejected")
+        assert answers.get_message(timeout=60)["type"] == "subscribe"
+        for field, value in {"erase": [1], "wipe": True}.items():
+            door.publish("redpaxos:demo:propose", json.dumps({field: value}))
+            assert field in json.loads(answers.get_message(timeout=60)["data"])["reason"]
+        assert [entry.value for entry in app.log(needs_quorum=True)] == ["kept"]
+        app.erase([1])
+        assert app.wipe(timeout=60) == ["n1"]
 
 
 @pytest.mark.slow
