@@ -5,6 +5,9 @@ requests the *confirmed end*: the end of the log on a node that has just served 
 continues until it gets there. If no quorum confirms an end, the reader logs a warning and stops at the node's end, so
 that a sole surviving node can still be read.
 
+A read that needs a quorum requests the confirmed end before it yields anything. That response also names the last
+erasure, and the reader discards the pages of a node that lacks it.
+
 `seen_revision` is the highest revision that this client has seen.
 """
 
@@ -140,10 +143,11 @@ def skip_trimmed(read: Callable[[int], Iterator[Entry]], position: int) -> Itera
 
 
 class _End:
-    """The position that one read must reach, in revisions or in slots."""
+    """The position that one read must reach, in revisions or in slots. Without `confirm`, it stays 0."""
 
-    def __init__(self, confirm: Callable[[], int | None]) -> None:
+    def __init__(self, confirm: Callable[[], AnyPage | None] | None) -> None:
         self.position = 0  # The read is complete when it has everything below this position.
+        self.erased_end: int | None = None  # The slot after the last erasure, once a quorum has confirmed an end.
         self._confirm = confirm
         self._due = -math.inf  # When to ask a quorum next.
         self.has_warned = False
@@ -158,14 +162,16 @@ class _End:
 
     def confirm_if_due(self) -> bool:
         """Ask a quorum for the end of the log, unless that was done recently. Return whether a request was made."""
-        if time.monotonic() < self._due:
+        if self._confirm is None or time.monotonic() < self._due:
             return False
-        position = self._confirm()
-        if position is not None:
+        page = self._confirm()
+        if isinstance(page, LogPage | SlotsPage):
+            position = page.end_slot if isinstance(page, SlotsPage) else page.end_revision
             self.position = position
+            self.erased_end = page.erased_end
         elif not self.has_warned:  # A following reader warns once for each loss of quorum.
             warn_no_quorum()
-        self.has_warned = position is None
+        self.has_warned = page is None
         self._due = time.monotonic() + QUIET_SECONDS
         return True
 
@@ -256,6 +262,8 @@ class LogReader:
         while True:
             source, page = received or self._entries(LOG, revision, node, seconds)
             received = None
+            if needs_quorum and page.entries and not self._check_erasures(source, page, end, budget):
+                continue
             for entry in page.entries:
                 yield entry
                 revision = entry.revision + 1
@@ -288,6 +296,16 @@ class LogReader:
             # Only a caller that has used up a page is likely to want further ones.
             if not is_at_end:
                 received = read_within(self._thread, seconds, partial(self._thread.run, read_ahead.read, revision))
+
+    def _check_erasures(self, source: str, page: LogPage | SlotsPage, end: _End, budget: TimeBudget) -> bool:
+        """Return whether the page reflects every erasure from before the read. If not, switch to the leader."""
+        if end.erased_end is None and end.confirm_if_due():
+            budget.renew()
+        if end.erased_end is not None and page.erased_end >= end.erased_end:
+            return True
+        self.give_up_on(source, "an erasure", budget.left, budget)
+        self._thread.pause(PAUSE_SECONDS)
+        return False
 
     def _await_entries(
         self, source: str, request: ReadLog, end: _End, *, needs_current: bool
@@ -332,6 +350,8 @@ class LogReader:
         budget = TimeBudget(timeout)
         while True:
             source, page = self._slots(slot, node, timeout)
+            if needs_quorum and page.slots and not self._check_erasures(source, page, end, budget):
+                continue
             first_slot = slot
             # This numbers the page's slots, skips the truncated ones, and returns where the next page begins.
             found, slot = assign_slots(slot, page.slots, page.truncated_slots)
@@ -414,16 +434,9 @@ class LogReader:
 
     def _end(self, request: ReadLog | ReadSlots, node: str, timeout: float, *, needs_quorum: bool) -> _End:
         """Return the target position of a new read, in the request's unit (revisions or slots). This sends nothing."""
-
-        def confirm() -> int | None:
-            if node and not needs_quorum:
-                return 0  # One node's view ends where that node's log does.
-            page = self.confirmed(request, node, timeout, needs_quorum=needs_quorum)
-            if page is None:
-                return None
-            return page.end_slot if isinstance(page, SlotsPage) else page.end_revision
-
-        return _End(confirm)
+        if node and not needs_quorum:
+            return _End(None)  # One node's view ends where that node's log does.
+        return _End(partial(self.confirmed, request, node, timeout, needs_quorum=needs_quorum))
 
     def confirmed(self, request: PageRequest, node: str, timeout: float, *, needs_quorum: bool) -> AnyPage | None:
         """Return a page that a quorum confirms.

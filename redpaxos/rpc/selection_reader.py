@@ -1,8 +1,8 @@
 """Read a selection of the log, page by page: one stream, or the entries with a prefix or since a time.
 
 The first page is a linearizable read, so a short stream costs one request, or two before release 9. Any node may serve
-the later pages once its log is as long as the first page reports. Without a quorum the reader warns and continues, as
-in log_reader.py.
+the later pages once its log is as long as the first page reports, and has the same erasures. Without a quorum the
+reader warns and continues, as in log_reader.py.
 """
 
 import math
@@ -45,6 +45,7 @@ class SelectionReader:
         self._needs_quorum = needs_quorum
         self._timeout = timeout
         self._end_revision = 0  # The highest end of the log in any page so far.
+        self._erased_end = 0  # A page must reflect the erasures below this slot, as the last confirmed page did.
         self._due = -math.inf  # When a reader that follows asks a quorum again, unless the log grows.
         self._has_warned = False
         self._unchecked: Selection | None = None  # The first request, until its start is compared with a confirmed end.
@@ -151,6 +152,7 @@ class SelectionReader:
         self._due = time.monotonic() + QUIET_SECONDS
         if isinstance(page, SelectedPage):
             self._check_start(page)
+            self._erased_end = page.erased_end
             self._has_warned = False
             self._source = ""  # That node may be partitioned, so it must show that it has caught up.
             return self._noted(page)
@@ -178,9 +180,11 @@ class SelectionReader:
             if self._timeout >= FOREVER_SECONDS:
                 seconds = self._timeout
             self._source, page = read_within(self._thread, seconds, partial(self._any_page, selection))
-            if page.end_revision >= wanted_end:
+            lacks_erasure = bool(page.entries) and page.erased_end < self._erased_end
+            if page.end_revision >= wanted_end and not lacks_erasure:
                 return self._noted(page)
-            self._log_reader.give_up_on(self._source, f"revision {wanted_end - 1}", budget.left, budget)
+            missing = "an erasure" if lacks_erasure else f"revision {wanted_end - 1}"
+            self._log_reader.give_up_on(self._source, missing, budget.left, budget)
             self._thread.pause(pause)
             pause = PAUSE_SECONDS
 

@@ -253,3 +253,49 @@ def test_a_sole_survivor_lists_no_decrees_and_says_that_its_members_are_unconfir
     members = survivor.run("member", "list", "--timeout", "1")
     assert members.exit_code == 0
     assert "no quorum could confirm the members" in members.stderr
+
+
+@pytest.fixture(scope="module")
+def missed_erasure():
+    """The node that is behind has every entry, and lacks only the erasure of the first and the last one."""
+    made = Stage()
+    with made.nodes, made.nodes.connect(timeout=60) as writer:
+        writer.stream("ann").append("secret", "kept", "secret")
+        follower = min(set(made.nodes.members) - {made.nodes.leader()})
+        eventually(lambda: writer.end_revision(node=follower) == 4)
+        made.behind = follower
+        writer.erase([1, 3])
+        yield made
+
+
+VALUE_READS = {
+    "log": Client.log,
+    "followed log": lambda client, **options: client.log(follow=True, limit=3, **options),
+    "prefix": lambda client, **options: client.log(prefix="a", **options),
+    "stream": lambda client, **options: client.stream("ann").read(**options),
+    "backwards": lambda client, **options: client.stream("ann").read(backwards=True, **options),
+    "slots": lambda client, **options: (
+        action for slot in client.slots(**options) for action in slot.actions if isinstance(action, LoggedCommand)
+    ),
+}
+
+
+@pytest.mark.parametrize("read", VALUE_READS.values(), ids=VALUE_READS)
+def test_a_read_that_needs_a_quorum_takes_no_page_from_a_node_that_lacks_an_erasure(missed_erasure, read, monkeypatch):
+    monkeypatch.setattr("redpaxos.rpc.selection_reader._PAGE_ENTRY_COUNT", 1)
+    with missed_erasure.connect() as client:
+        assert next(read(client, node=missed_erasure.behind)).json == b'"secret"'
+        texts = [entry.json for entry in read(client, needs_quorum=True, timeout=60)]
+        assert texts == [b"<erased>", b'"kept"', b"<erased>"]
+        with pytest.raises(NotDoneError):
+            next(read(client, node=missed_erasure.behind, needs_quorum=True, timeout=0.1))
+
+
+def test_a_backup_with_a_quorum_has_the_erasure_or_fails_if_its_node_has_lost_it(missed_erasure, monkeypatch):
+    with missed_erasure.connect() as client:
+        source = Source(client, 60.0)
+        assert [entry.json for entry in source.sparse_entries()] == ["<erased>", '"kept"', "<erased>"]
+        read = BackupHandler._entries  # noqa: SLF001
+        monkeypatch.setattr(BackupHandler, "_entries", lambda *asked: replace(read(*asked), erased_count=0))
+        with pytest.raises(NotDoneError, match="has restarted, and lacks an erasure"):
+            next(source.sparse_entries())

@@ -196,7 +196,11 @@ class State(ABC):
         return log_pages(self.node, partial(self._read, Section.LOG), revision, self.moment.end_revision)
 
     def _read(self, section: Section, position: int) -> BackupPage:
-        return self._page_for(ReadBackup(0, self._backup_number, section, position, self._has_votes, RELEASE))
+        page = self._page_for(ReadBackup(0, self._backup_number, section, position, self._has_votes, RELEASE))
+        # Learned slots are not synced, so a node that has restarted since the moment may have lost some.
+        if page.entries and page.erased_count < self.moment.erased_count:
+            raise NotDoneError(f"node {self.node} has restarted, and lacks an erasure: try again")
+        return page
 
     def _page_for(self, request: ReadBackup) -> BackupPage:
         page = self._ask(request)

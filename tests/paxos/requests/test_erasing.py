@@ -251,3 +251,12 @@ def test_a_backup_of_a_lagging_replica_needs_the_erasure_or_a_vote_for_it(leader
     (page,) = late.receive(ReadBackup(7, 1, Section.MOMENT, 0, True, ERASE_RELEASE), "c")
     assert (page.moment.erased_count, page.moment.last_erased_revision) == (1, 2)
     assert is_hidden(late.receive(ReadBackup(7, 1, Section.LOG, 1, True, ERASE_RELEASE), "c"))
+
+
+@pytest.mark.parametrize("read", [*READS, ReadLog(7, 100), ReadSlots(7, 100)])
+def test_a_page_names_the_last_erasure_of_its_node(leader, read):
+    late = Node()
+    late.receive(Heartbeat(FIRST, 0))
+    learn(late, leader, 0, 1, 2)
+    sent = [*late.receive(read, "c"), *leader.receive(read, "c")]
+    assert [each.erased_end for each in sent if type(each).__name__.endswith("Page")] == [0, 4]
