@@ -17,6 +17,7 @@ from redpaxos.cli import cli
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import NotDoneError
 from redpaxos.paxos.messages.wire import LogPage
+from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
 from redpaxos.paxos.requests.backups import BackupHandler
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster
@@ -299,3 +300,11 @@ def test_a_backup_with_a_quorum_has_the_erasure_or_fails_if_its_node_has_lost_it
         monkeypatch.setattr(BackupHandler, "_entries", lambda *asked: replace(read(*asked), erased_count=0))
         with pytest.raises(NotDoneError, match="has restarted, and lacks an erasure"):
             next(source.sparse_entries())
+
+
+def test_a_reader_leaves_the_nearest_node_if_that_node_keeps_waiting_for_an_erasure(missed_erasure, monkeypatch):
+    monkeypatch.setattr(ErasureBarrier, "is_closed", lambda barrier: not barrier.erasures.count)
+    monkeypatch.setattr("redpaxos.rpc.reads.answers", lambda proposer, _: proposer.node == missed_erasure.behind)
+    monkeypatch.setattr("redpaxos.rpc.reads.PAGE_SECONDS", 0.2)
+    with missed_erasure.connect() as client:
+        assert next(client.log(timeout=20)).is_erased

@@ -244,4 +244,28 @@ MUTANTS = (
         "a read of the log has all that was chosen before it",
         END + "test_a_new_client_gets_everything_though_its_node_is_cut_off",
     ),
+    Mutant(
+        "a log reader accepts a page that lacks an erasure",
+        "LogReader._check_erasures",
+        "page.erased_end >= end.erased_end",
+        "True",
+        "a read with a quorum gets no value that was erased before it",
+        END + "test_a_read_that_needs_a_quorum_takes_no_page_from_a_node_that_lacks_an_erasure",
+    ),
+    Mutant(
+        "a stream reader accepts a page that lacks an erasure",
+        "SelectionReader._page",
+        "page.erased_end < self._erased_end",
+        "False",
+        "a read with a quorum gets no value that was erased before it",
+        END + "test_a_read_that_needs_a_quorum_takes_no_page_from_a_node_that_lacks_an_erasure",
+    ),
+    Mutant(
+        "a backup accepts a page that lacks an erasure",
+        "State._read",
+        "page.erased_count < self.moment.erased_count",
+        "False",
+        "a read with a quorum gets no value that was erased before it",
+        END + "test_a_backup_with_a_quorum_has_the_erasure_or_fails_if_its_node_has_lost_it",
+    ),
 )
