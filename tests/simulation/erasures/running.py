@@ -132,11 +132,11 @@ class ErasureSimulation(Simulation):
         if self.world.now < self.plan.chaos_seconds - 1 and self._rng.random() < 0.1:
             self._flips.flip(self._rng.choice(entries).revision)
         node = self._rng.choice(self._running_replicas() or [""])
+        entry = chosen[-1]
+        read = client.stream(entry.stream).read if entry.stream else client.log
         with suppress(TrimmedError):
-            for entry in (each for each in chosen[-1:] if each.stream):
-                read = client.stream(entry.stream).read
-                if not next(read(entry.version, limit=1, node=node, needs_quorum=True)).is_erased:
-                    self.invariants.fail(HIDING, f"a confirmed read from {node} has revision {entry.revision}")
+            if not next(read(entry.version or entry.revision, limit=1, node=node, needs_quorum=True)).is_erased:
+                self.invariants.fail(HIDING, f"a confirmed read from {node} has revision {entry.revision}")
 
     def _running_replicas(self):
         return [name for name, node in self.nodes.items() if node.is_up and "log" in node.stores]
@@ -181,8 +181,10 @@ class ErasureSimulation(Simulation):
 
     def _wipe_running_nodes(self, client):
         has_absent = not all(node.is_up for node in self.nodes.values())
+        running = {name: self.nodes[name].incarnation for name in self.plan.core if self.nodes[name].is_up}
         wiped = self._wipe(client, skip_absent=has_absent, timeout=_WIPE_SECONDS)
-        if omitted := [name for name in self.plan.core if self.nodes[name].is_up and name not in wiped]:
+        # A node that starts during the wipe may be absent at its roll call.
+        if omitted := [name for name in running if self.nodes[name].incarnation == running[name] and name not in wiped]:
             self.invariants.fail(WIPING, f"the wipe omits {omitted}")
 
     def _wipe(self, client, *, skip_absent, timeout):
