@@ -49,7 +49,7 @@ def erased(client):
 )
 def test_a_terminal_is_asked_first(client, monkeypatch, *, words, typed, question, revisions):
     monkeypatch.setattr(sys, "stdin", Terminal(typed))
-    monkeypatch.setattr(sys, "stderr", Terminal())
+    monkeypatch.setattr(sys, "stderr", io.StringIO())
     with pytest.raises(SystemExit) as ended:
         cli.main(["log", "erase", "--cluster", "c", "--timeout", "60", *words.split()])
     assert question in sys.stderr.getvalue()

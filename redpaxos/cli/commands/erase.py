@@ -51,7 +51,7 @@ def erase(
             raise RejectedError(f"there is no stream {stream!r}: redpaxos log streams lists them")
         subject = "1 entry" if len(selected) == 1 else f"{len(selected)} entries"
         subject += f" of stream {stream!r}" if stream else ""
-        must_ask = selected and not yes and sys.stdin.isatty() and sys.stderr.isatty()
+        must_ask = selected and not yes and sys.stdin.isatty()
         if must_ask and not click.confirm(f"Permanently erase {subject}?", err=True):
             say("nothing was erased")
             return ExitCode.NO
