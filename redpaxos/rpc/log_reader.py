@@ -148,6 +148,7 @@ class _End:
     def __init__(self, confirm: Callable[[], AnyPage | None] | None) -> None:
         self.position = 0  # The read is complete when it has everything below this position.
         self.erased_end: int | None = None  # The slot after the last erasure, once a quorum has confirmed an end.
+        self.failure: NotDoneError | None = None  # Why no quorum has confirmed an end, if that is yet to be raised.
         self._confirm = confirm
         self._due = -math.inf  # When to ask a quorum next.
         self.has_warned = False
@@ -162,6 +163,8 @@ class _End:
 
     def confirm_if_due(self) -> bool:
         """Ask a quorum for the end of the log, unless that was done recently. Return whether a request was made."""
+        if self.failure is not None:
+            raise self.failure
         if self._confirm is None or time.monotonic() < self._due:
             return False
         page = self._confirm()
@@ -298,9 +301,18 @@ class LogReader:
                 received = read_within(self._thread, seconds, partial(self._thread.run, read_ahead.read, revision))
 
     def _check_erasures(self, source: str, page: LogPage | SlotsPage, end: _End, budget: TimeBudget) -> bool:
-        """Return whether the page reflects every erasure from before the read. If not, switch to the leader."""
-        if end.erased_end is None and end.confirm_if_due():
-            budget.renew()
+        """Return whether the page reflects every erasure from before the read. If not, switch to the leader.
+
+        Without a quorum, a read yields what one node has before it fails, unless that node knows of erasures.
+        """
+        try:
+            if end.erased_end is None and end.confirm_if_due():
+                budget.renew()
+        except NotDoneError as error:
+            if page.erased_end:
+                raise
+            end.failure = error
+            return True
         if end.erased_end is not None and page.erased_end >= end.erased_end:
             return True
         self.give_up_on(source, "an erasure", budget.left, budget)

@@ -288,8 +288,28 @@ def test_a_read_that_needs_a_quorum_takes_no_page_from_a_node_that_lacks_an_eras
         assert next(read(client, node=missed_erasure.behind)).json == b'"secret"'
         texts = [entry.json for entry in read(client, needs_quorum=True, timeout=60)]
         assert texts == [b"<erased>", b'"kept"', b"<erased>"]
+        if read is VALUE_READS["followed log"]:
+            return  # Its limit ends the read before the missing quorum is reported.
         with pytest.raises(NotDoneError):
-            next(read(client, node=missed_erasure.behind, needs_quorum=True, timeout=0.1))
+            list(read(client, node=missed_erasure.behind, needs_quorum=True, timeout=0.1))
+
+
+def test_without_a_quorum_a_read_that_needs_one_yields_what_the_node_has_and_then_fails(survivor):
+    with survivor.connect() as client:
+        entries = client.log(needs_quorum=True, timeout=2)
+        assert next(entries).value == VALUES[0]
+        with pytest.raises(NotDoneError, match=NO_QUORUM):
+            next(entries)
+
+
+def test_without_a_quorum_it_yields_nothing_from_a_node_that_knows_of_erasures():
+    with LocalCluster("memory") as nodes, nodes.connect(timeout=60) as client:
+        client.erase([client.propose("secret").revision])
+        eventually(lambda: any(entry.is_erased for entry in client.log(node="n1")))
+        nodes.stop("n2")
+        nodes.stop("n3")
+        with pytest.raises(NotDoneError, match=NO_QUORUM):
+            next(client.log(node="n1", needs_quorum=True, timeout=2))
 
 
 def test_a_backup_with_a_quorum_has_the_erasure_or_fails_if_its_node_has_lost_it(missed_erasure, monkeypatch):
