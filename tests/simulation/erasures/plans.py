@@ -41,8 +41,13 @@ _SHORT_WAITS = (
     ("redpaxos.client.wiping", "_ROLL_CALL_SECONDS", 1),
     ("redpaxos.actors.cycles.wipe_driver", "HOLD_SECONDS", 2),
 )
-# Rollback detection would send half of all messages, and no disk is rolled back here. So only every fifth seed has it.
+# Rollback detection would send half of all messages, and no disk is rolled back here.
 _NO_ROLLBACK_DETECTION = (("redpaxos.actors.cycles.rollback_driver", "ROLLBACK_DETECTION_RELEASE", RELEASE + 1),)
+
+
+def detects_rollbacks(seed: int) -> bool:
+    """Return whether the nodes of this seed run the rollback detection, as real nodes always do."""
+    return seed % 5 == 0
 
 
 def _with_faults(plan: Plan, faults: list[Fault]) -> Plan:
@@ -118,7 +123,7 @@ def _draw_cluster(rng: Random, seed: int, layout: tuple[NodePlan, ...]) -> Plan:
         plan,
         settings=settings,
         links=replace(links, duplication=min(links.duplication, 0.05), late_chance=min(links.late_chance, 0.02)),
-        limits=(*plan.limits, *_SHORT_WAITS, *(_NO_ROLLBACK_DETECTION if seed % 5 else ())),
+        limits=(*plan.limits, *_SHORT_WAITS, *(() if detects_rollbacks(seed) else _NO_ROLLBACK_DETECTION)),
         clients=(store_client, _writer(rng, seconds), _reader(rng, seconds)),
         faults=tuple(replace(fault, at=_QUIET_SECONDS + scale * fault.at) for fault in plan.faults),
         chaos_seconds=seconds,
