@@ -73,6 +73,9 @@ class ScrubDriver:
         if self._store != "log" or request.group != LOG:
             return False
         is_own = source == self._wiring.context.node
+        if is_own and request.wants_vote:
+            # A learner has discarded the value, and so may have truncated further than this node.
+            return True
         is_own_vote = is_own and Damage("learned", LOG, request.slot) not in self._repair.damaged
         return (is_own_vote or request.wants_vote) and request.slot < self._wiring.storage.truncated(LOG)
 

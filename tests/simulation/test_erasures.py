@@ -57,3 +57,8 @@ def test_a_wipe_waits_for_an_acceptor_that_is_cut_off():
     assert result.violation is None, result.report()
     assert result.fired["message into a cut link"]
     assert result.fired["value searched for"]
+
+
+def test_a_node_that_an_interrupted_wipe_has_missed_deletes_its_damaged_vote():
+    result = run(20998)
+    assert result.violation is None, result.report()
