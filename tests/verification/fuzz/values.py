@@ -27,6 +27,8 @@ def draw(annotation: Any, chance: Random) -> Any:
     origin, arguments = _parts(annotation)
     if origin is Annotated:
         return _bounded(arguments[0], arguments[1], chance)
+    if origin is typing.Literal:
+        return chance.choice(arguments)
     if origin is tuple and arguments[1] is ...:
         return tuple(draw(arguments[0], chance) for _ in range(chance.choice((0, 1, 1, 3))))
     if origin is tuple:
