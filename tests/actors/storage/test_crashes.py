@@ -18,10 +18,10 @@ SEED = 1
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("run", ["journal", "converted", "rebuilt"])
-def test_a_store_survives_a_power_failure_after_any_call(quick_path: Path, run: str) -> None:
+@pytest.mark.parametrize(("run", "stride"), [("journal", 13), ("converted", 13), ("rebuilt", 10)])
+def test_a_store_survives_a_power_failure_after_any_call(quick_path: Path, run: str, stride: int) -> None:
     """This takes some seconds, because it starts four processes under strace and opens 200 stores."""
-    report = enumerate_points(record(quick_path, run, SEED), run, SEED, quick_path / "store", stride=13)
+    report = enumerate_points(record(quick_path, run, SEED), run, SEED, quick_path / "store", stride=stride)
     assert report.violations == []
     assert report.point_count >= 80
 

@@ -114,7 +114,7 @@ class Empty:
 @pytest.mark.slow
 def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path, redpaxos_network):
     values = {"name": "n", "key": "k", "value": "v", "prefix": "p", "node": "n1", "conditions": [], "then": []}
-    values |= dict.fromkeys(("token", "revision", "before", "permits", "parties"), 1)
+    values |= dict.fromkeys(("token", "revision", "before", "permits", "parties"), 1) | {"revisions": [1]}
     values |= {"command": b"c", "question": b"q", "kind": Empty, "values": ["v"], "id": "i", "handler": repr}
     called = {DropIn, AsyncDropIn, Redis}  # They have a test of their own.
 

@@ -30,6 +30,7 @@ from redpaxos.paxos.messages.wire import (
     Call,
     CallDeclined,
     Decided,
+    Heartbeat,
     Outcome,
     OutcomeKind,
     Promise,
@@ -204,6 +205,7 @@ def test_queries_and_watches_wait_but_a_health_check_does_not(node):
 
 def test_a_reader_that_was_waiting_gets_no_restored_entry():
     node = Node()
+    node.receive(Heartbeat(FIRST, 0), FIRST.node)  # A starting node would send no entry anyway.
     node.receive(ReadLog(7, 1, waits=True))
     node.learn(FIRST_STEP)
     assert sent(node.learn(*PAGE), "c") == []

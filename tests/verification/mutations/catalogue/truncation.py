@@ -295,7 +295,7 @@ MUTANTS = (
         "a replica executes a reduced slot",
         "CatchingUpLearner._learn_from",
         "can_be_executed(value)",
-        "can_be_executed(value) or is_rewritten_by_truncation(value)",
+        "(can_be_executed(value) or is_rewritten_by_truncation(value))",
         _KNOWN,
         _BEHIND_REDUCED,
     ),
