@@ -89,10 +89,14 @@ def test_the_pods_bootstrap_with_their_own_redis_users(tmp_path, monkeypatch):
         secret = {key: files[key] for key in re.findall(r"--from-file=(\S+)", (DEPLOY / "kubernetes.yaml").read_text())}
         mount_secret(POD["spec"], secret, tmp_path / "node")
         arguments = [word.replace("0.0.0.0:9400", "127.0.0.1:0") for word in container["args"]]
+        command = [sys.executable, "-m", "redpaxos", *arguments]
+        nodes = []
         for name in names:
             variables = environment_of(container, tmp_path / "node", name) | {"REDPAXOS_DATA_DIR": str(tmp_path / name)}
-            node = stack.enter_context(subprocess.Popen([sys.executable, "-m", "redpaxos", *arguments], env=variables))
-            stack.callback(node.kill)
+            nodes.append(stack.enter_context(subprocess.Popen(command, env=variables, stdout=subprocess.PIPE)))
+            stack.callback(nodes[-1].kill)
+        # Bootstrap needs all nodes, and an early one would refuse the proposal.
+        assert [json.loads(node.stdout.readline())["event"] for node in nodes] == ["up"] * 3
         mount_secret(KINDS["Deployment"]["spec"]["template"]["spec"], secret, tmp_path / "client")
         monkeypatch.setenv("REDPAXOS_CONFIG", str(tmp_path / "client/config.toml"))
         with redpaxos.connect(timeout=120) as client:
