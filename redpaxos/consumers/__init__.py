@@ -10,7 +10,7 @@ membership  a worker's time with one claim: decides when to call, fetch and comm
 scheduler   starts calls within the limits, and applies their outcomes
 calls       one call, which any thread or task may make
 feed        reads the entries of a worker's share
-lanes       keeps each stream in order while others pass it, and forms batches
+backlogs    keeps each stream in order while others pass it, and forms batches
 probes      calls parked entries again
 losses      decides which calls are recorded
 failures    counts and logs failed calls
@@ -24,12 +24,12 @@ owns shards. A *shard* is the set of streams with one hash, and its *position* i
 handle. A parked or resumed stream is a *straggler*, which has its own position until it has caught up with its shard.
 A worker's *share* is its shards with their stragglers.
 
-A *lane* holds one stream's unhandled entries that the feed has passed, and is stored as a resumed straggler. A *probe*
-is a call for a parked entry. A call is *abandoned* if it exceeds its time limit and cannot be interrupted.
+A *backlog* holds one stream's unhandled entries that the feed has passed, and is stored as a resumed straggler. A
+*probe* is a call for a parked entry. A call is *abandoned* if it exceeds its time limit and cannot be interrupted.
 
 The *record* holds all owners and positions (paxos/machines/kv/consumers.py). It is rewritten when a share changes, or
-when many entries have passed a lane. In between, each worker commits to a *progress* key of its own, so that workers do
-not compete. Every write of a worker is conditional on its claim and on the record's revision.
+when many entries have passed a backlog. In between, each worker commits to a *progress* key of its own, so that workers
+do not compete. Every write of a worker is conditional on its claim and on the record's revision.
 
 After a worker is lost, the next calls for its shards are *recorded*: each is committed before it starts. That
 identifies an entry that kills its workers.

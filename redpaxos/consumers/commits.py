@@ -1,7 +1,7 @@
 """Store a worker's positions under its claim, and watch for the writes of others.
 
-A progress key has only a worker's lowest position. The record can hold its exact state, with each lane as a straggler.
-But writing the record wakes every worker and makes their writes fail, so the progress key is preferred.
+A progress key has only a worker's lowest position. The record can hold its exact state, with each backlog as a
+straggler. But writing the record wakes every worker and makes their writes fail, so the progress key is preferred.
 """
 
 import math

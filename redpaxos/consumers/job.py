@@ -103,7 +103,7 @@ class Job(NamedTuple):
     failed: Reply[None]  # Gets the error of a call that ends the run.
     request_seconds: float
     end_revision: float  # The run ends when the whole consumer reaches this revision, which may be infinite.
-    lane_bytes: int  # For each shard that the worker owns, its lanes may add this much to the record.
+    backlog_bytes: int  # For each shard that the worker owns, its backlogs may add this much to the record.
 
     def read(self, timeout: float) -> tuple[StoredConsumer, int]:
         """Return the consumer and the store's revision. Raises RejectedError unless it exists with this prefix."""

@@ -7,12 +7,12 @@ import math
 from collections.abc import Iterator
 from time import monotonic
 
+from redpaxos.consumers.backlogs import COMMIT_COUNT, Backlogs
 from redpaxos.consumers.calls import Call
 from redpaxos.consumers.commits import ClaimEndedError, Commits, copy_of
 from redpaxos.consumers.failures import DEATHS, log_parked
 from redpaxos.consumers.feed import Feed
 from redpaxos.consumers.job import Job
-from redpaxos.consumers.lanes import COMMIT_COUNT, Lanes
 from redpaxos.consumers.losses import Losses
 from redpaxos.consumers.probes import Probes
 from redpaxos.consumers.scheduler import Scheduler
@@ -36,10 +36,10 @@ class Membership:
         self._claim = claim
         self._thread = job.keys.thread
         self._commits = Commits(job, claim)
-        self._lanes = Lanes(keeps_log_order=not job.options.concurrency)
+        self._backlogs = Backlogs(keeps_log_order=not job.options.concurrency)
         self._probes = Probes(job)
         self._losses = Losses(job.options, claim.token)
-        self.scheduler = Scheduler(job, self._lanes, self._probes, self._losses)
+        self.scheduler = Scheduler(job, self._backlogs, self._probes, self._losses)
         unowned = Record(job.options.prefix, [Shard(1)] * SHARD_COUNT)
         self._feed = Feed(job.new_reader(), unowned, share_of(unowned, claim.token), {})
 
@@ -75,7 +75,7 @@ class Membership:
         """Yield the calls that may start, until prepare() is needed again."""
         scheduler = self.scheduler
         ended = scheduler.ended
-        uncommitted = self._lanes.uncommitted
+        uncommitted = self._backlogs.uncommitted
         stopped = self._job.stopped.outcomes
         changed = self._commits.changed.outcomes
         due = self._commit_due.outcomes
@@ -110,7 +110,7 @@ class Membership:
 
     def _position(self) -> int:
         """Return the revision below which the share is handled, except for parked streams."""
-        return min([self._feed.position, *self._lanes.positions().values()])
+        return min([self._feed.position, *self._backlogs.positions().values()])
 
     def _has_reached_end(self) -> bool:
         end = self._job.end_revision
@@ -128,7 +128,7 @@ class Membership:
             raise ClaimEndedError
 
     def _has_unfinished(self) -> bool:
-        return bool(self._lanes.open or self.scheduler.running)
+        return bool(self._backlogs.open or self.scheduler.running)
 
     def _can_fill_batch(self) -> bool:
         return not self._has_unfinished() and self._feed.can_fill(self._job.options.batch)
@@ -139,7 +139,7 @@ class Membership:
         if self._may_have_progress():
             events.append(self._commit_due)
         is_empty = feed.share.shards and not feed.entries
-        needs_page = (is_empty and feed.position < self._lanes.barrier()) or self._can_fill_batch()
+        needs_page = (is_empty and feed.position < self._backlogs.barrier()) or self._can_fill_batch()
         try:
             if feed.arrival is not None and feed.arrival.done():
                 feed.take_arrival()
@@ -153,8 +153,8 @@ class Membership:
         except TrimmedError:
             self._confirm_claim()  # Retention does not wait for a lost worker.
             raise
-        room_bytes = self._job.lane_bytes * len(feed.share.shards)
-        self._lanes.capacity = room_bytes // (feed.longest_name_bytes + _STRAGGLER_OVERHEAD_BYTES)
+        room_bytes = self._job.backlog_bytes * len(feed.share.shards)
+        self._backlogs.capacity = room_bytes // (feed.longest_name_bytes + _STRAGGLER_OVERHEAD_BYTES)
 
     # ---- committing --------------------------------------------------------------------------------------------------
 
@@ -166,7 +166,7 @@ class Membership:
         return (
             self._commits.changed.done()
             or self.scheduler.needs_commit
-            or len(self._lanes.uncommitted) >= COMMIT_COUNT
+            or len(self._backlogs.uncommitted) >= COMMIT_COUNT
             or (self._commit_due.done() and self._may_have_progress())
             or (self._committed_position < self._job.end_revision and self._has_reached_end())
             or (has_surplus and len(self.scheduler.busy_shards()) <= self._wanted_count)
@@ -191,7 +191,7 @@ class Membership:
         stored = self._commits.begin(watches_progress=self._awaits_others())
         calls = self._call_to_record(entry)
         record = copy_of(stored.record)
-        positions = feed.positions_ahead() | self._lanes.positions()
+        positions = feed.positions_ahead() | self._backlogs.positions()
         advance_exactly(record, token, feed.share, feed.position, exceptions=positions, calls=calls)
 
         advanced = encode(record)
@@ -209,7 +209,7 @@ class Membership:
         if needs_new_feed or has_fewer_stragglers or encode(record) != advanced or self._is_far_ahead():
             if not self._commits.write_record(stored._replace(record=record)):
                 return False
-            self._lanes.uncommitted.clear()
+            self._backlogs.uncommitted.clear()
             for each in parked:
                 log_parked(stored.name, each)
             if needs_new_feed:
@@ -227,17 +227,17 @@ class Membership:
         progress = Progress(self._claim.token, self._position(), share.shards, share.resumed, calls)
         if not self._commits.write_progress(stored, progress):
             return False
-        self._lanes.uncommitted = self._beyond_position()
+        self._backlogs.uncommitted = self._beyond_position()
         return True
 
     def _beyond_position(self) -> set[int]:
-        """Return the uncommitted revisions that a progress key cannot cover, because they have passed a lane."""
+        """Return the uncommitted revisions that a progress key cannot cover, because they have passed a backlog."""
         position = self._position()
-        return {revision for revision in self._lanes.uncommitted if revision >= position}
+        return {revision for revision in self._backlogs.uncommitted if revision >= position}
 
     def _is_far_ahead(self) -> bool:
         """Return whether a commit must make room for more calls, and a progress key would make too little."""
-        return len(self._lanes.uncommitted) >= COMMIT_COUNT and len(self._beyond_position()) >= COMMIT_COUNT // 2
+        return len(self._backlogs.uncommitted) >= COMMIT_COUNT and len(self._beyond_position()) >= COMMIT_COUNT // 2
 
     def _park(self, record: Record, entry: Entry | None, *, is_leaving: bool) -> list[Entry]:
         """Park the streams whose entries have had all their attempts, and return those entries."""
@@ -250,8 +250,10 @@ class Membership:
     def _clear_losses(self, record: Record) -> None:
         if self._losses.owners and not self._probes.is_busy:
             exhausted = {each.entry.stream for each in self.scheduler.exhausted()}
-            lanes = {stream: first for stream, first in self._lanes.positions().items() if stream not in exhausted}
-            self._losses.clear_passed(record, self._feed.position, lanes, has_caught_up=self._feed.has_caught_up)
+            backlogs = {
+                stream: first for stream, first in self._backlogs.positions().items() if stream not in exhausted
+            }
+            self._losses.clear_passed(record, self._feed.position, backlogs, has_caught_up=self._feed.has_caught_up)
 
     def _seek_start(self, record: Record) -> None:
         """Move a new consumer to the start of the log.
@@ -265,18 +267,18 @@ class Membership:
             record.seeks_start = False
 
     def _renew_feed(self, record: Record, share: Share) -> None:
-        """Read a new share. The lanes that agree with the record stay, and their entries are not read again."""
+        """Read a new share. The backlogs that agree with the record stay, and their entries are not read again."""
         old = self._feed
         ahead = old.positions_ahead()
         kept = {
             stream: ahead.get(stream, old.position)
-            for stream, position in self._lanes.positions().items()
+            for stream, position in self._backlogs.positions().items()
             if share.selects(stream) and position_of(record, stream) == position
         }
         old.close()
-        # The feed is replaced first. Without their lanes, the old feed would count the other streams as handled.
+        # The feed is replaced first. Without their backlogs, the old feed would count the other streams as handled.
         self._feed = Feed(self._job.new_reader(), record, share, kept)
-        self._lanes.fresh = self._feed.entries
+        self._backlogs.fresh = self._feed.entries
         self.scheduler.keep(kept)
 
     def _adopt(self, record: Record, *, has_new_shards: bool) -> None:

@@ -1,13 +1,13 @@
-"""Start calls within the worker's limits, and apply their outcomes to the lanes and probes."""
+"""Start calls within the worker's limits, and apply their outcomes to the backlogs and probes."""
 
 import math
 from collections.abc import Collection
 from time import monotonic
 
+from redpaxos.consumers.backlogs import Backlogs
 from redpaxos.consumers.calls import Call, EndedCalls
 from redpaxos.consumers.failures import AbandonedCallError, Failures, abandoned_after, log_failure, place_of
 from redpaxos.consumers.job import Job
-from redpaxos.consumers.lanes import Lanes
 from redpaxos.consumers.losses import Losses
 from redpaxos.consumers.probes import Probes
 from redpaxos.consumers.waiting import wait_for_any
@@ -19,22 +19,22 @@ from redpaxos.rpc.futures import Reply
 class Scheduler:
     """The calls of one membership. Only the worker's own thread or task may change it."""
 
-    def __init__(self, job: Job, lanes: Lanes, probes: Probes, losses: Losses) -> None:
+    def __init__(self, job: Job, backlogs: Backlogs, probes: Probes, losses: Losses) -> None:
         self.running: dict[Call, None] = {}  # Oldest first.
         self.ended = EndedCalls()
         self.needs_commit = False  # Whether an outcome must be committed before another call starts.
         self._job = job
-        self._lanes = lanes
+        self._backlogs = backlogs
         self._probes = probes
         self._losses = losses
-        self._failures: dict[str, Failures] = {}  # By stream, for the first entry of its lane.
+        self._failures: dict[str, Failures] = {}  # By stream, for the first entry of its backlog.
         self._concurrency = 0
         self._batch = 1
 
     @property
     def wake_time(self) -> float:
         """When collect() has work even if no call ends, or infinity."""
-        return min(self._lanes.wake_time, self._abandon_time())
+        return min(self._backlogs.wake_time, self._abandon_time())
 
     def busy_shards(self) -> set[int]:
         """Return the shards that have running calls."""
@@ -55,22 +55,22 @@ class Scheduler:
         self.needs_commit = False
 
     def keep(self, streams: Collection[str]) -> None:
-        """Forget the lanes and failures of all other streams."""
+        """Forget the backlogs and failures of all other streams."""
         self._failures = {stream: each for stream, each in self._failures.items() if stream in streams}
-        self._lanes.keep(streams)
+        self._backlogs.keep(streams)
 
     def peek(self) -> Entry | None:
         """Return the first entry of the call that may start now, if any."""
         if len(self.running) >= self._concurrency:
             return None
-        return self._probes.waiting[0] if self._probes.waiting else self._lanes.peek()
+        return self._probes.waiting[0] if self._probes.waiting else self._backlogs.peek()
 
     def start(self, first: Entry, now: float) -> Call:
         """Return the call for the entry that peek() has returned."""
         if self._probes.waiting:
             call = Call([self._probes.start()], now, self.ended, is_probe=True)
         else:
-            call = Call(self._lanes.start(first, self._batch), now, self.ended)
+            call = Call(self._backlogs.start(first, self._batch), now, self.ended)
         self.running[call] = None
         return call
 
@@ -85,7 +85,7 @@ class Scheduler:
             call = next(iter(self.running))
             self._fail(call, abandoned_after(self._job.options.limit_seconds))
             del self.running[call]
-        self._lanes.wake(now)
+        self._backlogs.wake(now)
 
     def apply_outcome(self) -> None:
         """Apply the outcome of the first call that has ended. A late outcome of an abandoned call is dropped."""
@@ -100,7 +100,7 @@ class Scheduler:
                     self._failures.pop(call.entries[0].stream, None)
                 if self._losses.owners:
                     self._losses.count(call.entries)
-                self._lanes.finish(call.entries)
+                self._backlogs.finish(call.entries)
             del self.running[call]
         self.ended.popleft()  # Removed last, so that Ctrl-C loses no outcome.
 
@@ -135,13 +135,13 @@ class Scheduler:
         else:
             what = f"a batch of {len(entries)} from revision {entries[0].revision} failed, and is repeated one by one"
             log_failure(self._job.keys.name, what, error, with_traceback=True)
-            self._lanes.split(entries)
+            self._backlogs.split(entries)
 
     def _count_attempt(self, entry: Entry, error: BaseException) -> None:
         options = self._job.options
         failures = self._failures.setdefault(entry.stream, Failures(entry, options.attempts))
         failures.add(error)
-        self._lanes.pause(entry, monotonic() + failures.pause_seconds)
+        self._backlogs.pause(entry, monotonic() + failures.pause_seconds)
         if failures.is_exhausted or not options.concurrency:
             self.needs_commit = True
         what = f"attempt {failures.count} failed for {place_of(entry)}"

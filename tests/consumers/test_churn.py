@@ -12,10 +12,10 @@ from redpaxos.consumers.shares import share_of
 pytestmark = pytest.mark.prove
 
 SMALL_LIMITS = {
-    "consumers.lanes.COMMIT_COUNT": 20,
+    "consumers.backlogs.COMMIT_COUNT": 20,
     "consumers.membership.COMMIT_COUNT": 20,
-    "consumers.lanes.WAITING_BYTES": 20_000,
-    "consumers.lanes._PAUSED_COUNT": 5,
+    "consumers.backlogs.WAITING_BYTES": 20_000,
+    "consumers.backlogs._PAUSED_COUNT": 5,
     "consumers.shares.STRAGGLER_COUNT": 5,
     "consumers.worker._RETRY_SECONDS": 0.005,
     "rpc.selection_reader._PAGE_ENTRY_COUNT": 30,

@@ -175,7 +175,7 @@ def append_long_names(workers, count):
         workers.last_versions.update(values.keys())
 
 
-def test_lanes_with_long_names_drain_before_they_outgrow_the_record(workers, client):
+def test_backlogs_with_long_names_drain_before_they_outgrow_the_record(workers, client):
     started = []
 
     async def main():

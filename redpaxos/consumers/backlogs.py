@@ -1,7 +1,7 @@
 """Choose the entries of the next call, so that each stream stays in order while others pass it. This performs no I/O.
 
-An unhandled entry is always in the feed or in its stream's lane. It enters the lane before it leaves the feed, so the
-positions are right even after Ctrl-C. Each lane is running, paused or due, and the oldest due entry starts first.
+An unhandled entry is always in the feed or in its stream's backlog. It enters the backlog before it leaves the feed, so
+the positions are right even after Ctrl-C. Each backlog is running, paused or due. The oldest due entry starts first.
 """
 
 import math
@@ -25,19 +25,19 @@ def bytes_of(entry: Entry) -> int:
     return len(entry.value) + _ENTRY_OVERHEAD_BYTES
 
 
-class Lanes:
-    """A worker's lanes. With `keeps_log_order`, no entry passes a paused one."""
+class Backlogs:
+    """A worker's backlogs. With `keeps_log_order`, no entry passes a paused one."""
 
     def __init__(self, *, keeps_log_order: bool) -> None:
         self.fresh: deque[Entry] = deque()  # The feed's entries.
-        self.open: dict[str, Entry] = {}  # The first entry of each lane.
-        self.capacity = 1  # How many lanes fit into the record.
+        self.open: dict[str, Entry] = {}  # The first entry of each backlog.
+        self.capacity = 1  # How many backlogs fit into the record.
         self.uncommitted: set[int] = set()  # The revisions that count towards COMMIT_COUNT.
         self._keeps_log_order = keeps_log_order
         self._due: list[tuple[int, str]] = []  # A heap of first revisions, with their streams.
         self._paused: list[tuple[float, str]] = []  # A heap of the times at which pauses end, with their streams.
         self._failed: set[int] = set()  # The revisions of failed calls, which are not batched again.
-        self._waiting: defaultdict[str, deque[Entry]] = defaultdict(deque)  # The later entries, if a lane has any.
+        self._waiting: defaultdict[str, deque[Entry]] = defaultdict(deque)  # The later entries, if a backlog has any.
         self._waiting_bytes = 0
 
     @property
@@ -46,7 +46,7 @@ class Lanes:
         return self._paused[0][0] if self._paused else math.inf
 
     def positions(self) -> dict[str, int]:
-        """Return the position of each stream that has a lane."""
+        """Return the position of each stream that has a backlog."""
         return {stream: first.revision for stream, first in self.open.items()}
 
     def barrier(self) -> float:
@@ -56,7 +56,7 @@ class Lanes:
         return math.inf
 
     def peek(self) -> Entry | None:
-        """Return the oldest entry that may start. Fresh entries that must wait move to their lanes."""
+        """Return the oldest entry that may start. Fresh entries that must wait move to their backlogs."""
         fresh = self.fresh
         if not self.open:
             return fresh[0] if fresh else None
@@ -69,7 +69,7 @@ class Lanes:
         return self.open[self._due[0][1]] if due < barrier else None
 
     def start(self, first: Entry, size: int) -> list[Entry]:
-        """Return up to `size` entries in log order, given the one that peek() has returned. Their lanes then run."""
+        """Return up to `size` entries in log order, given the one that peek() has returned. Their backlogs then run."""
         if size > 1 and first.revision not in self._failed:
             return self._start_batch(first, size)
         if first.stream in self.open:
@@ -81,18 +81,18 @@ class Lanes:
 
     def finish(self, entries: list[Entry]) -> None:
         """Remove the entries of a successful call. An interrupted removal may be repeated."""
-        lanes = self.open
+        backlogs = self.open
         unfinished = set()
         for entry in entries:
             stream = entry.stream
-            if lanes.get(stream) is not entry:
+            if backlogs.get(stream) is not entry:
                 continue
             self.uncommitted.add(entry.revision)
             if self._waiting.get(stream):
                 self._advance(stream)
                 unfinished.add(stream)
             else:
-                del lanes[stream]
+                del backlogs[stream]
         if self._failed:
             self._failed.discard(entries[0].revision)
         for stream in unfinished:
@@ -105,7 +105,7 @@ class Lanes:
             self._schedule(stream)
 
     def pause(self, entry: Entry, until: float) -> None:
-        """Pause the lane of a failed entry."""
+        """Pause the backlog of a failed entry."""
         self._failed.add(entry.revision)
         heappush(self._paused, (until, entry.stream))
 
@@ -115,7 +115,7 @@ class Lanes:
             self._schedule(heappop(self._paused)[1])
 
     def keep(self, streams: Collection[str]) -> None:
-        """Close the lanes of all other streams."""
+        """Close the backlogs of all other streams."""
         self._due = sorted(each for each in self._due if each[1] in streams)
         self._paused = sorted(each for each in self._paused if each[1] in streams)
         for stream in self.open.keys() - streams:
@@ -125,7 +125,7 @@ class Lanes:
             self._failed.difference_update(entry.revision for entry in (first, *waiting))
 
     def _has_room(self) -> bool:
-        """Return whether another entry may leave the feed. If not, the open lanes must drain first."""
+        """Return whether another entry may leave the feed. If not, the open backlogs must drain first."""
         return (
             len(self.open) < self.capacity
             and len(self._paused) < _PAUSED_COUNT
@@ -157,7 +157,7 @@ class Lanes:
         return sorted(entries, key=attrgetter("revision"))
 
     def _advance(self, stream: str) -> None:
-        """Replace the first entry of a lane with the next."""
+        """Replace the first entry of a backlog with the next."""
         waiting = self._waiting[stream]
         self.open[stream] = waiting[0]
         self._waiting_bytes -= bytes_of(waiting[0])
