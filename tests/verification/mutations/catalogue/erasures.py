@@ -40,7 +40,7 @@ MUTANTS = (
     Mutant(
         "a flipped bit counts as an erasure",
         "_Chunk.verified_bits",
-        "crc32(self.bits, number) != self.checksum",
+        "_checksum(self.bits, number) != self.checksum",
         "False",
         _SURVIVES,
         f"{_SET}::test_every_use_detects_a_flipped_bit",
