@@ -4,6 +4,9 @@ The index consists of two maps. *Heads* map a stream to its last version, and ne
 and a version to a revision, and expire with the values of their entries. Both are derived from the table `slot_runs`.
 Like the id index, each keeps its recent items in memory and the others in id files, under salted 96-bit digests
 (id_index.py). So neither memory nor startup time grows with the number of streams.
+
+Execution must not depend on a row that may be awaiting repair. So a store keeps the last time in a table of its own,
+and derives an index of versions from a second copy of the notes.
 """
 
 import os

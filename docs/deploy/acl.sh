@@ -10,6 +10,8 @@
 #                  of a server that has other users, such as those of another cluster.
 # --own-channels   Deny PSUBSCRIBE, so that users can subscribe only to this cluster's channels. The ACL then cannot tell
 #                  a node's messages from a client's, so sign the messages.
+#                  PSUBSCRIBE needs all channels, because an ACL must list each pattern literally, and each client's
+#                  pattern contains its random name.
 set -eu
 umask 077
 

@@ -8,6 +8,9 @@ Other nodes may have truncated the missing slots, so that only a snapshot contai
 and reports the gap. They may also have trimmed the log, which removes the ids of old commands. A page then includes
 each slot's *numbering*, the revision of each command, because a node without those ids cannot detect duplicates. A node
 without state always needs numberings, because it cannot know which commands a restore skips.
+
+Only one page is in flight, which bounds both Redis's buffer and the time for which a write waits behind the copy. The
+learner requests the next page before it stores the current one, so the two nodes work in parallel.
 """
 
 from typing import assert_never, get_args

@@ -12,6 +12,8 @@ A *step* is a change of this node's wall clock. The other clocks may have steppe
 contradict it. Only then does a leader wait for a poll before it proposes.
 
 An *offset* is a wall clock's time minus this node's monotonic time. It stays the same until that wall clock is set.
+
+Of two clocks that disagree, the earlier one counts, unless a third has been read.
 """
 
 from math import inf

@@ -6,6 +6,9 @@ because a few slots may hold a gigabyte.
 
 A replica that has just started does not know which votes are deleted. It therefore needs all slots that the first
 heartbeat reports as chosen. After that, the acceptors and the other replicas report what they have truncated.
+
+A node that lacks such slots is not ready even while there is no leader. The exception is a member that has not yet
+heard from any other, so that a stopped cluster can start.
 """
 
 from typing import assert_never, get_args

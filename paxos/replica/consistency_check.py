@@ -23,6 +23,8 @@ A command that raises an exception triggers a check immediately, because it may 
   apply if all other replicas have stopped responding since the previous check.
 - A follower keeps requesting a check until the log has confirmed its digest, so a diverged follower stops even if the
   cluster is idle.
+
+A replica that lacks a state machine drops its state at the first slot that needs the machine, and so reports no digest.
 """
 
 from collections import Counter

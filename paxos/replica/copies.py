@@ -11,6 +11,9 @@ one reports again.
 A cluster is *volatile* if more of its members run in memory than it can afford to lose, as in a test. Its writes do not
 survive the end of its processes anyway. Its replicas may therefore rely on each other's memory to truncate their own
 logs, but an acceptor on disk still keeps its votes.
+
+A member counts only the snapshots of members, unless too few members have a replica on disk. A non-member counts those
+of all replicas.
 """
 
 from redpaxos.paxos.context import NodeContext

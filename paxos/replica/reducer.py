@@ -8,6 +8,9 @@ Like a compacted slot, a reduced slot is never executed or voted for, and a stor
 
 The reducer passes over the log once, and the store records how far it has come. On its way it has the store repack the
 slots that were already trimmed when the node started, because release 8 left their pages almost empty.
+
+About 3 bytes remain of each dropped request. A node does not rewrite a slot for key-value writes that take less than an
+eighth of it.
 """
 
 from redpaxos.paxos.groups import LOG

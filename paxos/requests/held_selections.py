@@ -2,6 +2,8 @@
 
 A poll is *held* only while no entry from its position to the end of the log belongs to its selection. A held poll of a
 prefix or a time is answered from the new entries alone, so it survives a trim of the entries that it has passed.
+
+A client renews all its polls with one request a second, and so finds those that the node has lost.
 """
 
 from collections.abc import Container

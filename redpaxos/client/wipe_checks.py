@@ -1,4 +1,8 @@
-"""Decide from the stores' replies whether a wipe can succeed, and whether the cluster keeps serving meanwhile."""
+"""Decide from the stores' replies whether a wipe can succeed, and whether the cluster keeps serving meanwhile.
+
+A store of up to 4 MiB, as an acceptor's usually is after the cleaning, is rebuilt even if the quorum needs it, like one
+large write. So is any store of a cluster that tolerates no failure.
+"""
 
 from redpaxos.paxos.messages.wipes import store_of
 from redpaxos.paxos.quorum import Quorum, majority

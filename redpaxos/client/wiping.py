@@ -9,6 +9,9 @@ The client directs the wipe, and each actor takes the steps for its own store (a
 4. One store at a time *rebuilds* its files, each after all others have shown that they are running and caught up.
 
 No step is unsafe if the client ends, and the next wipe simply begins again.
+
+A member keeps voting while it rebuilds its log, and the leader hands over first. A leader with the highest priority may
+cost one election.
 """
 
 import time

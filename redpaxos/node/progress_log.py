@@ -1,4 +1,7 @@
-"""Log the progress and the end of a node's long work."""
+"""Log the progress and the end of a node's long work.
+
+Work that takes more than ten seconds is logged every 30 seconds.
+"""
 
 import logging
 from collections import Counter

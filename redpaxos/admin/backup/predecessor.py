@@ -1,4 +1,8 @@
-"""Choose the file that an incremental backup continues, and decide whether that file is usable."""
+"""Choose the file that an incremental backup continues, and decide whether that file is usable.
+
+There is no usable file in an empty directory, after a restore or an erasure, and if an earlier file is missing or
+damaged. The command verifies its predecessor, but earlier files only if their sizes or times have changed.
+"""
 
 from datetime import UTC, datetime
 from pathlib import Path

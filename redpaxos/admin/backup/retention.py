@@ -1,4 +1,8 @@
-"""Verify a new backup in a directory of dated backups, and delete the oldest with their increments."""
+"""Verify a new backup in a directory of dated backups, and delete the oldest with their increments.
+
+A damaged file must not take an intact one's place. So before it deletes anything, the command verifies the previous
+full backup, and those that have changed since an increment followed. It deletes the files that follow a missing one.
+"""
 
 import os
 from contextlib import suppress

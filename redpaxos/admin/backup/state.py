@@ -1,4 +1,8 @@
-"""Read the records of a backup from one replica, whether its node is running or stopped."""
+"""Read the records of a backup from one replica, whether its node is running or stopped.
+
+A backup holds the names of all streams in memory. Each running worker of a consumer counts as one omitted ephemeral
+key, which is harmless.
+"""
 
 import heapq
 import secrets

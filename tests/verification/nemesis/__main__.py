@@ -3,6 +3,19 @@
 Run it as `python -m tests.verification.nemesis kills 2000 FILE SEED`.
 
 Some engines need root. A round that finds something keeps its logs, stores and histories, and names their directory.
+
+The scenarios are:
+- `kills`: Nodes receive SIGKILL or SIGSTOP under conditional, batched and ordered appends.
+- `crowd`: The same faults, with hundreds of writes in flight.
+- `volumes`: Data directories are reverted, cloned, moved or wiped.
+- `namesakes`: Other nodes run under the members' names.
+- `positions`: A random write or sync ends in EIO, ENOSPC or SIGKILL. It needs strace.
+- `each-position`: Every write and sync fails, one at a time. It needs strace.
+- `disks`: A disk fails in a running cluster. It needs strace.
+- `full-disks`: A disk fills up. It needs root.
+- `redis`: Redis is killed, flushed, frozen or unreachable. It needs root.
+- `network`: Packets are lost, delayed or reordered. It needs root.
+- `soak`: Mixed faults for hours, during which memory must grow by less than a quarter. It needs root.
 """
 
 import logging

@@ -4,6 +4,8 @@ A second publisher appends to streams, whose versions must survive the kills and
 between its appends, and from every node after each kill.
 
 Run it as `python -m tests.verification.nemesis.published [KILLS [FILE [SEED]]]`.
+
+Sixteen streams have one writer each, and those writers must never conflict.
 """
 
 import json

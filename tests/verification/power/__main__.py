@@ -2,6 +2,10 @@
 
 Run it as `python -m tests.verification.power [FAILURES [FILE [SEED]]]`. It needs 64-bit Linux with glibc, and a C
 compiler. The seed determines the load and the damage, but not the timing of the processes.
+
+A preloaded library records each node's writes and syncs. All nodes are killed under load or during recovery, and their
+files lose some or all of the unsynced pages and sectors. The load uses streams and repeated ids, on full nodes and with
+one process for each role.
 """
 
 import sys
