@@ -39,13 +39,6 @@ counted, and its proposals are not checked. However, if the copy takes part in a
 (incarnations.py), its votes count, and any later violation is excused.
 
 A node has a *stale log* if its log store was replaced by a stale copy that it could not detect.
-
-A run also checks these properties of streams and times:
-- Versions count 1, 2, 3 in each stream, and a conflict reports the true last version. No replica loses that version,
-  even if the stream's entries are trimmed and their ids have expired.
-- The times of entries never decrease, although wall clocks differ and are set forward and back. They are never far
-  ahead of a majority's clocks.
-- A page of a stream, of a prefix or since a time omits no entry and says where to continue. A trimmed start is refused.
 """
 
 import copy
