@@ -286,8 +286,26 @@ def test_an_actor_whose_start_is_aborted_ignores_its_mailbox(monkeypatch, caplog
     assert [record for record in records_of(caplog, "redpaxos", "pykka") if record.levelname == "ERROR"] == []
 
 
+@pytest.mark.slow
+def test_a_stop_waits_for_a_store_that_closes_slowly(cluster, monkeypatch):
+    monkeypatch.setattr("redpaxos.node.incarnation._CLOSE_SECONDS", DEADLINE_SECONDS)
+    closed = []
+
+    class Slow(MemoryStorage):
+        def close(self):
+            time.sleep(4)
+            super().close()
+            closed.append(self)
+
+    node = cluster.start("n1", ("n1",), lambda store: Slow("demo", "n1", store))
+    cluster.propose(1)
+    node.stop()
+    assert len(closed) == 2
+
+
 def test_a_node_stops_while_its_restart_waits_for_a_stalled_disk(cluster, monkeypatch):
     monkeypatch.setattr("redpaxos.node.incarnation._STOP_SECONDS", 0.01)
+    monkeypatch.setattr("redpaxos.node.incarnation._CLOSE_SECONDS", 0.01)
     is_back = threading.Event()
 
     class Stalled(MemoryStorage):

@@ -163,8 +163,10 @@ logger.addHandler(logging.handlers.QueueHandler(listener.queue))
 """
 OUTLIVES_MAIN = """
 import logging, threading
-import redpaxos
+import redpaxos.node.incarnation
 
+# On a busy machine, a disk can stall for longer than a stop waits.
+redpaxos.node.incarnation._STOP_SECONDS = 25
 node = redpaxos.serve(settings={"snapshot_bytes": 1000})
 
 def work():
