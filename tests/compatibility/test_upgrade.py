@@ -10,7 +10,9 @@ import pytest
 import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.client import Client
+from redpaxos.paxos.releases import CONSUMER_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE, store_format
+from tests.compatibility.consuming import consuming
 from tests.helpers.cluster import MEMBERS, Cluster, eventually
 from tests.helpers.load import Load, working
 from tests.helpers.member_changes import run
@@ -63,7 +65,7 @@ def use(old):
 def upgraded(request, redis_server, tmp_path_factory, releases):
     """Replace each node under load, and roll one back in between.
 
-    Eight programs of earlier releases start, which takes seconds.
+    A consumer runs throughout, or from finalization on if the former release has no consumers.
     """
     former = releases[request.param]
 
@@ -85,7 +87,13 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
         for number, old in old_clients.items():
             old(BEGIN, name=f"old-{number}", read=0)
         load = Load(client)
-        with working(load.propose, load.add, *(partial(use, old) for old in old_clients.values())) as await_more:
+        consumer = consuming(client, stack.enter_context(releases[EARLIER[-1]].client(cluster)))
+        with (
+            working(load.propose, load.add, *(partial(use, old) for old in old_clients.values())) as await_more,
+            ExitStack() as workers,
+        ):
+            if former.number >= CONSUMER_RELEASE:
+                workers.enter_context(consumer)
             await_more(3)
             restart("n1")
             restart("n2")
@@ -101,6 +109,8 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
                 eventually(lambda: "requires redpaxos 0.2" in run(cluster, "log trim --before 2 --timeout 0.5")[1])
             restart("n1")
             eventually(lambda: {report["cluster_release"] for report in client.status(timeout=20)} == {RELEASE})
+            if former.number < CONSUMER_RELEASE:
+                workers.enter_context(consumer)
             await_more(3)
             cluster.kill_leader(client)
             await_more(3)
