@@ -18,6 +18,9 @@ Struct or attrs object in a field. The implementation calls it a row.
 
 **Methods and state**
 
+- A record's subclass is stored, and so are its private and undeclared attributes and slots.
+- Of a field that is a `dict`, `defaultdict`, `list` or `set`, only the changed entries are written. Other collections
+  are written whole.
 - Calls run on the class's own thread, so a slow method delays only its own class.
 - Write `self.__class__`, not `type(self)`, which may be a subclass that tracks field access.
 - A node refuses a class with a missing annotation, and names the field or method.
@@ -78,6 +81,17 @@ Struct or attrs object in a field. The implementation calls it a row.
 - A node that cannot import the class, or refuses it, starts only if the node has already stored changes made by the
   class. Keys and locks keep working. If no node can run the class, its calls are rejected. A standby worker notices the
   error only when it takes over. A node that cannot load a low-level state machine never starts.
+- If the leader cannot import the class or read a whole field, `redpaxos status` shows why, and leadership moves to a
+  node that can.
+
+**Missing machines**
+
+- You can remove a state machine only if it was never called. Otherwise, restore an offline backup that was taken with
+  `--allow-missing-machines`, which discards the machine's state.
+- A member that lacks a machine and keeps voting never leads, serves no keys or backups, and does not count as a copy.
+  Its disk grows, and `redpaxos status` names it. After an erasure, it serves no entries either.
+- A `Proposer` or `Learner` actor that lacks a machine stops, like any node that is not a member. If the machine's call
+  predates 0.9, such a node first waits for a leader.
 """
 
 import logging

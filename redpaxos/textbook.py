@@ -8,6 +8,7 @@ forgotten an earlier vote. From then on any majority is enough. If they share a 
 for that contact.
 
 start() returns an ActorRef. You can also call the actor's methods on it directly, which runs them on your thread.
+An actor's inbox holds up to 16 MiB of Paxos messages, and drops the excess.
 
 A name is a string or a number. A number gets the first letter of its role, so acceptor 1 is a1, and proposer 1 is p1.
 
@@ -399,6 +400,8 @@ def redis_network(
     `settings`. With `config`, or without a server, omitted ones come from the environment and then from the
     configuration file. Options of one node, such as `data_dir`, `http` and `waits`, are not read from there, because
     actors share a network; pass them to start(). Raises AddressError if an option is invalid.
+
+    Actors do not share their connections. On each server, an acceptor holds 4, and a learner or a proposer holds 6.
 
     >>> import fakeredis
     >>> network = redis_network(fakeredis.FakeRedis())

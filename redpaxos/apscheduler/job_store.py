@@ -46,7 +46,8 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         scheduler.start()
 
     - `cluster` is a client, or a function that returns one. Each process calls the function once. The default is
-      `redpaxos.connect`.
+      `redpaxos.connect`. If forked workers add jobs, use the default or a function.
+    - During an outage, the store blocks for the client's `timeout`. Keep that short under `AsyncIOScheduler`.
     - Stores with the same `name` have the same jobs, and see each other's changes within half a second. Give each
       application its own name. The store logs a warning if `replace_existing` replaces a job that has another function
       or, during `start()`, another repeating trigger.
@@ -58,7 +59,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
     - A frozen or disconnected host loses the reserved runs whose `misfire_grace_time` passes. A killed host also loses
       every coroutine that has started.
     - At the cluster's quota, jobs keep running. The only call that raises RejectedError then is one that adds a new job
-      after `start()`.
+      after `start()`. The quota does not limit the small key that holds each job's last run.
 
     Raises RejectedError if the installed APScheduler lacks a private attribute that the store uses.
     """

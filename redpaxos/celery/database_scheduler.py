@@ -40,6 +40,9 @@ class DatabaseScheduler(Scheduler):
     or rescheduled is not sent for times before that edit, except that a re-enabled clocked row is sent immediately. A
     one-off row is disabled once it is sent. Renaming a row or resetting its `last_run_at` does not repeat a run. While
     the database is unreachable, beat continues with the rows that it has read.
+
+    Edits take effect in about five seconds, or five minutes after `QuerySet.update()`. At each start, beat overwrites
+    the rows of the tasks in `beat_schedule`.
     """
 
     max_interval = 5.0  # An edit therefore takes effect within five seconds.

@@ -105,6 +105,11 @@ class Consumer(Described):
           It leaves out entries that have killed workers or were abandoned.
         - `fail_fast` raises the handler's first exception instead of retrying or parking. It is meant for tests.
 
+        After two deaths in a row, workers handle one entry at a time for a while, to find the entry that kills them.
+        Long stream names can reduce concurrency too, because the cluster stores the names of unfinished streams in one
+        value of about 400 KB. If `value_bytes` is too low for that, a worker counts as lost, and joins again with a
+        lower limit.
+
         Raises RejectedError if the consumer has another prefix or was deleted, or if the cluster has not finalized its
         upgrade to 0.9. Raises TrimmedError if a needed entry is trimmed; seek() lets the consumer continue. Raises
         NotDoneError or OutcomeUnknownError if the worker cannot join within the client's timeout. Once it has joined,

@@ -6,6 +6,14 @@ Redis's COMMAND.
 
 These differences from Redis are in addition to those in docs/gateway.md:
 
+- A script that uses an unsupported command, or a key not declared in KEYS, fails and changes nothing, even under
+  `redis.pcall`.
+- Unused scripts expire, so clients must handle NOSCRIPT.
+- WATCH misses an absent key that is created and deleted within one command, or during EXEC.
+- Hashes and sets do not keep insertion order, and scans ignore COUNT.
+- PUBLISH reaches all gateways but counts only local subscribers. There are no keyspace notifications.
+- WAIT returns 0, because acknowledged writes are already replicated.
+- Keys may expire late, but never early. A lock that is restored from a backup stays held for its remaining TTL.
 - SCAN, KEYS, FLUSHDB and FLUSHALL work only outside scripts and MULTI. Flushing needs permission for all keys.
 - HSCAN, SSCAN and ZSCAN return everything in one reply.
 - A PSUBSCRIBE pattern must start with one of the user's prefixes. Inside a script, PUBLISH returns 1.

@@ -5,6 +5,11 @@ password = "scrypt:14:…"    # From `redpaxos gateway hash`.
 keys = ["shop:"]            # Prefixes. "" allows every name, and a list that is left out allows none.
 channels = ["shop:"]
 locks = ["shop/"]
+
+If a script passes a channel's name in KEYS, `keys` must allow that name too.
+
+When the file changes, the gateway disconnects the users who were removed or have a new password. If the file or the
+certificate is invalid, the gateway logs that and keeps the previous version.
 """
 
 import asyncio

@@ -63,6 +63,8 @@ class Leader(Described):
     - If leadership is lost or the work raises, this process campaigns again, behind the other candidates. The error is
       logged. That applies to SystemExit too, which cannot exit the program from another thread.
     - If the work returns before `stop` is set, the campaign ends, and the next candidate leads.
+    - The next candidate leads only after the work has ended, except that closing the client waits for at most a third
+      of the TTL.
     """
 
     def __init__(self, store: KeyValueStore, name: str, work: Callable[[Term], object], holder: str = "") -> None:

@@ -52,7 +52,7 @@ def once(
     The caller that does the work gets the function's own return value. The other callers get an equal value, or
     ResultNotStoredError. A return annotation that cannot be stored raises RejectedError before the work. An exception
     is not stored: the next caller tries again. A worker that was replaced during a pause raises LockLostError, and its
-    result is dropped.
+    result is dropped. A job that has run counts as done, even if its result no longer fits the cluster's quota.
 
     In a format string, `7` and `7.0` give the same key, and the order of a set or dict does not matter. Values inside
     your own objects and in a key function are not normalized, so sort those yourself. A custom `__str__` must identify

@@ -4,6 +4,8 @@ pytest loads them when redpaxos is installed. If you have turned off the automat
 
     pytest_plugins = ["redpaxos.simulation.pytest_plugin"]      # in conftest.py
 
+If a fixture's name conflicts with another plugin, turn the fixtures off with `-p no:redpaxos.simulation.pytest_plugin`.
+
 `redpaxos_cluster` is a client of one node, and `redpaxos_nodes` a whole cluster; docs/testing-your-program.md shows
 both. `redpaxos_network` is for single actors; docs/actors.md shows it. `simulate` is for custom state machines;
 docs/state-machines.md shows it.

@@ -3,7 +3,8 @@
 Clients retry more than the command that got TRYAGAIN. go-redis repeats a whole pipeline if the first reply is TRYAGAIN.
 Redisson repeats all failed commands of a batch if the last error is TRYAGAIN. A command that was queued behind one that
 got TRYAGAIN must therefore not take effect. Where that cannot be guaranteed, or a nearby write has an unknown outcome,
-the reply is UNKNOWN.
+the reply is UNKNOWN. There are two exceptions: a RENEW may still run, and so may any lock command behind a LOCK that
+stopped waiting.
 
 A write behind a waiting LOCK waits too, and is refused if the lock is not granted. But many clients send the commands
 of all their tasks over one connection, and replies must be sent in order, so a waiting LOCK blocks those tasks too. The
