@@ -116,7 +116,8 @@ class Learner(Member):
 
         An error ends only this subscription. It is logged, and passed to `on_error` on a background thread;
         `on_error=receiver.tell` sends it to the receiver. Without `on_error`, the learner fails with TrimmedError if
-        the log is trimmed past a slow receiver, or past the start of its only subscription.
+        the log is trimmed past a slow receiver, or if it has only one subscription and that one starts at a trimmed
+        revision.
         """
         if not isinstance(receiver, pykka.ActorRef):
             raise TypeError(f"the receiver must be an ActorRef, as start() returns, found {type(receiver).__name__}")
