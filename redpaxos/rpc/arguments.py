@@ -21,7 +21,7 @@ from redpaxos.paxos.published.streams import check_stream
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 from redpaxos.rpc.invalid import why_invalid
-from redpaxos.rpc.json_checks import AdvisingEncoder, iterates_over_fields
+from redpaxos.rpc.json_checks import AdvisingEncoder, warn_if_model
 
 P = ParamSpec("P")
 T = TypeVar("T")
@@ -143,8 +143,8 @@ def to_json_batch(values: Iterable[Any]) -> tuple[bytes, ...]:
     """Encode the values of a batch as JSON. Raises RejectedError if no cluster would accept them."""
     if isinstance(values, str | bytes | bytearray | Mapping | Raw) or not isinstance(values, Iterable):
         raise WrongTypeError(f"values must be a list of values, found {reprlib.repr(values)}")
-    if type(values) not in (tuple, list) and iterates_over_fields(values):
-        raise WrongTypeError('values must be a list of values, found a model: pass [model.model_dump(mode="json")]')
+    if type(values) not in (tuple, list):
+        warn_if_model(values)
     taken = list(islice(values, MAX_VALUE_COUNT + 1))
     if not taken:
         raise RejectedError("values is empty: a batch needs at least one value")

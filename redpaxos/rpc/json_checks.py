@@ -1,8 +1,11 @@
 """Refuse the objects that cannot be sent as JSON, with advice."""
 
 import json
+import logging
 from dataclasses import is_dataclass
 from typing import Any
+
+log = logging.getLogger("redpaxos")
 
 # By the name of the class, so that a client need not import these modules.
 _CONVERSIONS = {
@@ -28,10 +31,12 @@ class AdvisingEncoder(json.JSONEncoder):
             raise TypeError(_with_advice(str(error), o)) from None
 
 
-def iterates_over_fields(values: object) -> bool:
-    """Return whether this is a pydantic model that yields its fields. As a batch, each would become an entry."""
+def warn_if_model(values: object) -> None:
+    """Log a warning if a batch is a pydantic model that yields its fields, which is valid but rarely intended."""
     iterate = getattr(type(values), "__iter__", None)
-    return getattr(iterate, "__module__", None) in ("pydantic.main", "pydantic.v1.main")
+    if getattr(iterate, "__module__", None) in ("pydantic.main", "pydantic.v1.main"):
+        advice = 'for one entry, pass [model.model_dump(mode="json")]; for one per field, pass list(model)'
+        log.warning("each field of the model %s becomes an entry: %s", type(values).__name__, advice)
 
 
 def _with_advice(problem: str, value: object) -> str:

@@ -48,7 +48,7 @@ def test_producers_and_actors_give_the_same_advice(redpaxos_cluster):
                 call(Model(**VALUES))
 
 
-def test_a_model_is_a_batch_only_if_it_defines_its_own_iteration(redpaxos_cluster):
+def test_a_model_as_a_batch_causes_a_warning_unless_it_defines_its_own_iteration(redpaxos_cluster, caplog):
     class Placed(pydantic.BaseModel):
         item: str
 
@@ -56,12 +56,12 @@ def test_a_model_is_a_batch_only_if_it_defines_its_own_iteration(redpaxos_cluste
         def __iter__(self):
             return iter(self.root)
 
-    with pytest.raises(RejectedError, match=MODEL_DUMP):
-        redpaxos_cluster.append_to_streams({"order/7": Placed(item="tea")})
-    with pytest.raises(RejectedError, match=MODEL_DUMP):
-        redpaxos_cluster.propose_many(Placed(item="tea"))
     redpaxos_cluster.propose_many(Items(["tea", "cake"]))
     assert [entry.value for entry in redpaxos_cluster.log()] == ["tea", "cake"]
+    assert not re.search(MODEL_DUMP, caplog.text)
+    redpaxos_cluster.append_to_streams({"order/7": Placed(item="tea")})
+    redpaxos_cluster.propose_many(Placed(item="tea"))
+    assert len(re.findall(MODEL_DUMP, caplog.text)) == 2
 
 
 @pytest.mark.parametrize("redpaxos_transport", ["memory"])
