@@ -24,9 +24,18 @@ from redpaxos.errors import AddressError, NotDoneError, OtherClusterError, Rejec
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.log import ChosenSlot, LogStart, ReadSlots, SlotsPage
+from redpaxos.paxos.messages.log import (
+    ChosenSlot,
+    LogStart,
+    ReadSelection,
+    ReadSlots,
+    SelectedPage,
+    Selection,
+    SlotsPage,
+)
 from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.paxos.notes import decode_notes
+from redpaxos.paxos.releases import READER_RELEASE
 from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.cluster_id import EMPTY_ID_WARNING, checked_cluster_id
 from redpaxos.paxos.storage.truncated_slots import assign_slots
@@ -45,7 +54,8 @@ from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.read_ahead import ReadAhead
-from redpaxos.rpc.reads import PAGE_SECONDS, AnyPage, PageRequest
+from redpaxos.rpc.reads import PAGE_SECONDS, AnyPage, Page, PageRequest
+from redpaxos.rpc.starting_nodes import outlast_start
 from redpaxos.rpc.thread import ClientThread
 from redpaxos.support.extras import Extensible, extra_property, extras_of, with_extras
 
@@ -410,6 +420,12 @@ class LogReader:
     def first_revision(self, *, node: str, needs_quorum: bool, timeout: float) -> int:
         """Return the first revision that is not trimmed."""
         first = self.trimmed_end
+        if needs_quorum and not node and self._thread.engine.connection.release >= READER_RELEASE:
+            # This page has no entries, so a program can poll a consumer's status cheaply.
+            ask = partial(self.confirmed, ReadSelection(0, Selection(END_SLOT)), "", needs_quorum=True)
+            bounds = read_within(self._thread, timeout, ask)
+            assert isinstance(bounds, SelectedPage)
+            return max(bounds.first_revision, first)
         try:
             # Only the error matters: a trimmed log rejects revision 1, and reports where it starts.
             self._entries(LOG, revision=1, node=node, timeout=timeout)
@@ -474,23 +490,22 @@ class LogReader:
             raise NotDoneError(f"{_NO_QUORUM} within {timeout} s: {advice} ({self._thread.where})")
         return page
 
+    def any_page(
+        self, group: str, request: PageRequest, kind: type[Page], node: str, timeout: float
+    ) -> tuple[str, Page]:
+        """Return the responding node and its page, which no quorum confirms."""
+        read = partial(self._reads.read_page, group, request, kind, node)
+        return self._thread.run(lambda: outlast_start(self._thread.engine.connection, node, read, timeout))
+
     def _entries(self, group: str, revision: int, node: str, timeout: float) -> tuple[str, LogPage]:
         """Return the responding node, and a page of the group's entries starting at this revision."""
         check_type("node", node or "", str)
         # The response echoes the number, so a random number distinguishes it from responses to other requests.
         request = ReadLog(secrets.randbits(60), revision)
-        return read_within(
-            self._thread,
-            timeout,
-            lambda left: self._thread.run(self._reads.read_page, group, request, LogPage, node, left),
-        )
+        return read_within(self._thread, timeout, lambda left: self.any_page(group, request, LogPage, node, left))
 
     def _slots(self, slot: int, node: str, timeout: float) -> tuple[str, SlotsPage]:
         """Return the responding node, and a page of the log's slots starting at this slot."""
         check_type("node", node or "", str)
         request = ReadSlots(secrets.randbits(60), slot)
-        return read_within(
-            self._thread,
-            timeout,
-            lambda left: self._thread.run(lambda: self._reads.read_page(LOG, request, SlotsPage, node, left)),
-        )
+        return read_within(self._thread, timeout, lambda left: self.any_page(LOG, request, SlotsPage, node, left))

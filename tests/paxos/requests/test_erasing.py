@@ -16,6 +16,8 @@ from redpaxos.paxos.messages.wire import AskChosen, Decided, Heartbeat, Outcome,
 from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.releases import ERASE_RELEASE
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
+from redpaxos.paxos.requests.backlog import SWEEPS_PER_TIMEOUT
+from redpaxos.paxos.requests.commands import SWEEP
 from redpaxos.paxos.requests.erasing import EraseHandler
 from redpaxos.paxos.requests.json_reads import NEXT_READ
 from redpaxos.paxos.requests.log_pages import CONTINUE
@@ -223,6 +225,19 @@ def test_a_starting_node_repeats_no_entry(leader):
     late.receive(published(RETRY))
     outcomes = [each for each in late.receive(SubmitAppend(BATCH, 1, 1), "c") if isinstance(each, Outcome)]
     assert (late.announced, [each.kind for each in outcomes]) == ([], [OutcomeKind.UNKNOWN])
+
+
+def test_without_a_leader_a_retry_that_met_the_start_is_announced_later(leader):
+    late = other_proposer()
+    learn(late, leader, 0, 1, 2)
+    late.receive(replace(published(RETRY), replies=("",)))
+    barrier = late.roles.role(ErasureBarrier)
+    assert (late.announced, barrier.read_delay_seconds()) == ([], 2)
+    late.context.time.milliseconds += 3000
+    for _ in range(SWEEPS_PER_TIMEOUT):
+        late.receive(Expired(SWEEP))
+    assert "repeated" in repr(late.announced)
+    assert barrier.read_delay_seconds() == 0
 
 
 def test_a_new_leader_passes_on_the_erasure_that_it_has_yet_to_execute(leader):
