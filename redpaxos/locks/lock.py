@@ -347,6 +347,9 @@ class Lock(ClaimQueue, Described):
         block = block or Block()
         # `block.held` is the acquisition made by `__enter__`. It is None if `__enter__` was called directly, or if the
         # program has replaced acquire().
+        if block.held is None and self._own(self.callers.current()) is None:
+            for held in self._unreleased():
+                held.is_in_wrapper = False  # A wrapper's `with` is ending on another thread, which is no loss.
         if block.held is None and error is None:
             self.release()
             return
@@ -476,7 +479,10 @@ class Lock(ClaimQueue, Described):
         # A job also inherits the failure of its dispatcher, which may have found no permit for another job.
         is_stray = failed is not None and failed.runner == caller.runner
         is_in_statement = chosen.block is not None and chosen.block() is not None
-        if (is_in_statement or is_stray) and not chosen.is_set():
+        # A wrapper may release through a helper that has its context. Among several permits, the choice is arbitrary.
+        is_meant = chosen not in inherited and not (self._IS_SHARED and len(owners) > 1)
+        is_in_wrapper = chosen.is_in_wrapper and is_meant
+        if (is_in_statement or is_in_wrapper or is_stray) and not chosen.is_set():
             chosen.is_released_by_other = True
             chosen.set()
         return chosen
@@ -592,6 +598,7 @@ class Lock(ClaimQueue, Described):
             block.end = partial(self._leave, holding, entry)
             holding.is_in_block = True
             holding.block = ref(block)
+            holding.is_in_wrapper = block.is_wrapped
 
     def _cancel_block(self, block: Block) -> None:
         """Undo what acquire() may have added, because `__enter__` raises and Python will not call `__exit__`.
