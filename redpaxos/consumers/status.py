@@ -10,6 +10,7 @@ from redpaxos.paxos.machines.kv.consumers import StoredConsumer, consumers_in
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.log_reader import LogReader
+from redpaxos.support.extras import Extensible, extra_property, extras_of, with_extras
 
 
 class ParkedStream(Struct, frozen=True):
@@ -26,14 +27,14 @@ class ParkedStream(Struct, frozen=True):
     error: str
 
 
-class ConsumerStatus(Struct, frozen=True):
+class ConsumerStatus(Extensible, frozen=True):
     """What a consumer's workers have committed.
 
     - `next_revision` is the oldest revision that it still needs, including those of parked streams.
     - `lag` is the number of revisions that it has yet to pass, ignoring parked streams. That includes the entries of
       other prefixes, which an idle worker passes within 10 seconds.
     - `workers` has HOST:PID for each worker, and `parked` is ordered by revision.
-    - `trimmed` says whether a trim has removed entries that it needs. seek() lets it continue without them.
+    - `trimmed` is a property, and not a field of the struct.
 
     >>> cluster.consumer("audit").run(print, follow=False)
     >>> [(status.name, status.lag) for status in cluster.consumers()]
@@ -46,7 +47,11 @@ class ConsumerStatus(Struct, frozen=True):
     lag: int
     workers: list[str]
     parked: list[ParkedStream]
-    trimmed: bool = False
+
+    @extra_property
+    def trimmed(self) -> bool:
+        """Return whether a trim has removed entries that the consumer needs. seek() lets it continue without them."""
+        return bool(extras_of(self).get("trimmed"))
 
 
 def status_of(stored: StoredConsumer, first_revision: int, end_revision: int) -> ConsumerStatus:
@@ -57,7 +62,8 @@ def status_of(stored: StoredConsumer, first_revision: int, end_revision: int) ->
     workers = list(stored.workers.values())
     lag = record.lag(end_revision)
     is_trimmed = record.next_revision < first_revision and not record.seeks_start
-    return ConsumerStatus(stored.name, record.prefix, record.next_revision, lag, workers, parked, is_trimmed)
+    status = ConsumerStatus(stored.name, record.prefix, record.next_revision, lag, workers, parked)
+    return with_extras(status, {"trimmed": True}) if is_trimmed else status
 
 
 def all_statuses(store: KeyValueStore, log_reader: LogReader, timeout: float) -> list[ConsumerStatus]:
