@@ -127,7 +127,11 @@ def test_a_failed_task_group_does_not_make_a_later_call_end_the_run(workers, tim
 
 @pytest.mark.parametrize("options", [{}, {"time_limit": 60}, {"concurrency": 2}], ids=str)
 @pytest.mark.parametrize("is_last_step", [False, True])
-def test_a_cancellation_ends_the_run_even_if_it_arrives_between_two_calls(workers, client, options, is_last_step):
+def test_a_cancellation_ends_the_run_even_if_it_arrives_between_two_calls(
+    workers, client, options, is_last_step, caplog
+):
+    caplog.set_level("INFO", "redpaxos.consumers")
+
     async def main():
         async def handle(entry):
             if entry.revision == 1:
@@ -143,3 +147,4 @@ def test_a_cancellation_ends_the_run_even_if_it_arrives_between_two_calls(worker
     workers.append(1, 2)
     assert asyncio.run(main())
     assert (workers.status().next_revision, workers.status().parked) == (2 if is_last_step else 1, [])
+    assert "its task was cancelled" in caplog.text
