@@ -249,7 +249,8 @@ class Group:
             version = self.last_version(stream) + 1 if stream else 0
             entry = Entry(len(self.entries) + 1, number, batch.ballot, "", value, 0, time, stream, version)
             if index == 0:
-                entry = replace(entry, id=append.id, count=len(append.values) if append.is_batch else 0)
+                is_list = append.is_batch or len(append.values) > 1
+                entry = replace(entry, id=append.id, count=len(append.values) if is_list else 0)
             self.entries.append(entry)
             if stream:
                 self.streams.setdefault(stream, []).append(entry)

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 import msgspec
 from msgspec.structs import replace
 
+from redpaxos.paxos.machines.kv.consumers import shard_of
 from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, Selection
 from redpaxos.paxos.values import Entry
 from redpaxos.simulation.checkers.appends import ChosenText
@@ -152,6 +153,10 @@ class PageChecker:
             return f"its next revision is {page.next_position}, and the log ends at {page.end_revision}"
         scanned = self._log.entries[start - 1 : page.next_position - 1]
         wanted = [each for each in scanned if each.stream.startswith(selection.prefix) and each.time >= selection.since]
+        if unwanted := selection.unwanted_shards:
+            # A node may skip the entries of these shards, but need not.
+            sent = {each.revision for each in page.entries}
+            wanted = [each for each in wanted if each.revision in sent or shard_of(each.stream) not in unwanted]
         return _difference(page.entries, wanted)
 
 

@@ -15,7 +15,7 @@ from redpaxos.simulation.checkers.recorded_request import Inconsistency
 from redpaxos.simulation.checkers.reference_replica import Machines, ReferenceReplica
 
 
-class _CheckedStore(KeyValue):
+class CheckedStore(KeyValue):
     """A store that notes where its decisions differ from the model's."""
 
     def __init__(self) -> None:
@@ -62,7 +62,7 @@ def wrong_admission(log: Group, machines: Machines) -> Inconsistency | None:
     commands = (kv.decode_command(done.command) for done in log.reference.done.values() if done.machine == kv.KEY_VALUE)
     if not any(isinstance(command, kv.SetQuota) for command in commands):
         return None
-    store = _CheckedStore()
+    store = CheckedStore()
     replica = ReferenceReplica({**machines, kv.KEY_VALUE: lambda: store})
     for slot in range(log.chosen_through):
         replica.execute(slot, decode_batch(log.slots[slot].value))
