@@ -77,8 +77,12 @@ def plan_with_reduced_slots(seed: int) -> Plan:
 
 
 def run_checked(seed: int) -> tuple[Result, Counter[str]]:
-    """Run a seed, and check each reduced slot that is written. Count those slots by the name of their record."""
-    simulation = Simulation(plan_with_reduced_slots(seed))
+    """Run the plan of a seed with `check_reduced_slots`."""
+    return check_reduced_slots(Simulation(plan_with_reduced_slots(seed)))
+
+
+def check_reduced_slots(simulation: Simulation) -> tuple[Result, Counter[str]]:
+    """Run a simulation, and check each reduced slot that is written. Count those slots by the name of their record."""
     invariants = simulation.invariants
     written, durable = invariants.written, invariants.durable
     counts: Counter[str] = Counter()

@@ -4,7 +4,11 @@ from collections import Counter
 
 import pytest
 
-from tests.simulation.reduced_slots import run_checked
+from redpaxos.paxos.storage.records import Truncated
+from redpaxos.simulation.runs.simulation import Simulation
+from redpaxos.simulation.scenarios.fault_kinds import BEFORE
+from redpaxos.simulation.world.disks import Disk
+from tests.simulation.reduced_slots import check_reduced_slots, plan_with_reduced_slots, run_checked
 from tests.verification.mutations.catalogue.all import BY_NAME
 from tests.verification.mutations.mutant import mutated
 
@@ -45,3 +49,24 @@ def test_an_idle_cluster_deletes_a_damaged_vote_whose_slot_is_reduced(seed):
 def test_followers_pass_a_damaged_row_whose_value_only_a_replica_without_state_has_received():
     result, _ = run_checked(1213)
     assert result.violation is None, result.report()
+
+
+def test_the_check_counts_a_truncation_that_survives_a_power_cut_during_its_write(monkeypatch):
+    """The power cuts are aimed at truncations, because any change of timing makes those of the seed miss."""
+    simulation = Simulation(plan_with_reduced_slots(917369))
+    append = Disk.append
+    interrupted = []
+
+    def cut_power_at_truncations(disk, records, *, sync):
+        is_fault_phase = simulation.world.now < simulation.plan.chaos_seconds
+        if is_fault_phase and disk.store == "log" and Truncated in map(type, records):
+            disk.next_fault = BEFORE
+            interrupted.append(disk.node)
+            simulation.world.after(0.0, simulation.nodes[disk.node].start)
+        append(disk, records, sync=sync)
+
+    monkeypatch.setattr(Disk, "append", cut_power_at_truncations)
+    result, written = check_reduced_slots(simulation)
+    assert result.violation is None, result.report()
+    assert interrupted
+    assert written["Purged"]
