@@ -182,6 +182,26 @@ class VirtualThread(greenlet):
             self.switch()
 
 
+class VirtualQueue:
+    """Replaces queue.SimpleQueue."""
+
+    def __init__(self, world: World) -> None:
+        self._items: deque[object] = deque()
+        self._filled = _Bell(world)
+
+    def put(self, item: object) -> None:
+        self._items.append(item)
+        self._filled.ring()
+
+    def get(self) -> object:
+        while not self._items:
+            self._filled.sleep(None)
+        if len(self._items) > 1:
+            # A ring wakes only one thread.
+            self._filled.ring()
+        return self._items.popleft()
+
+
 class _Bell:
     """Replaces Bell."""
 

@@ -37,7 +37,7 @@ _QUIET_SECONDS = 1.2
 _FAULT_SECONDS = 2.5
 _SECOND_DAYS = 1 / (24 * 60 * 60)
 # These waits are shortened, so that a wipe can finish during the faults.
-_SHORT_WAITS = (
+SHORT_WAITS = (
     ("redpaxos.client.wiping", "_ROLL_CALL_SECONDS", 1),
     ("redpaxos.actors.cycles.wipe_driver", "HOLD_SECONDS", 2),
 )
@@ -123,7 +123,7 @@ def _draw_cluster(rng: Random, seed: int, layout: tuple[NodePlan, ...]) -> Plan:
         plan,
         settings=settings,
         links=replace(links, duplication=min(links.duplication, 0.05), late_chance=min(links.late_chance, 0.02)),
-        limits=(*plan.limits, *_SHORT_WAITS, *(() if detects_rollbacks(seed) else _NO_ROLLBACK_DETECTION)),
+        limits=(*plan.limits, *SHORT_WAITS, *(() if detects_rollbacks(seed) else _NO_ROLLBACK_DETECTION)),
         clients=(store_client, _writer(rng, seconds), _reader(rng, seconds)),
         faults=tuple(replace(fault, at=_QUIET_SECONDS + scale * fault.at) for fault in plan.faults),
         chaos_seconds=seconds,

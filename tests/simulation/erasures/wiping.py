@@ -8,9 +8,10 @@ import zlib
 from collections import Counter
 
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.releases import REFUSED_VALUE_RELEASE
 from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.slots.forms import Form, form_by_header, purge_mark
-from redpaxos.paxos.storage.records import Learned, Purged, Repaired, Truncated
+from redpaxos.paxos.storage.records import Learned, Purged, Repaired, Truncated, Voted
 from redpaxos.paxos.values import ERASED
 from redpaxos.simulation.world.disks import SimulatedStorage
 from redpaxos.simulation.world.file_system import read_files
@@ -41,6 +42,8 @@ class RowChecker:
         for record in records:
             if isinstance(record, Purged | Learned | Repaired) and record.group == LOG:
                 self._check_row(disk, record)
+            elif isinstance(record, Voted) and record.group == LOG and form_by_header(record.value) is Form.REDUCED:
+                self._invariants.fail(SURVIVAL, f"{disk.node} votes for the reduced form of slot {record.slot}")
 
     def _note_truncations(self, disk, records):
         for record in records:
@@ -53,6 +56,8 @@ class RowChecker:
             fail(SURVIVAL, f"{disk.node} rewrites slot {record.slot} as {decode_batch(record.value)}")
         if form_by_header(record.value) is Form.REDUCED and record.slot >= self._truncated[disk.key]:
             fail(SURVIVAL, f"{disk.node} may have to replay the reduced slot {record.slot}")
+        if form_by_header(record.value) is Form.REDUCED and self._invariants.release < REFUSED_VALUE_RELEASE:
+            fail("releases", f"{disk.node} reduces slot {record.slot} at release {self._invariants.release}")
         if ERASED in record.value:
             self._fired[f"wiped slot {type(record).__name__.lower()}"] += 1
             if purge_mark(decode_batch(record.value)) == zlib.crc32(self._log.slots[record.slot].value):

@@ -53,11 +53,13 @@ def main() -> int:
         if part in parts and ended.text != NOT_FOUND:
             name, engine = parts[part].args
             ledger.setdefault(name, {})[engine] = None
+            ledger[name].pop(ledgers.OWN_TEST, None)
     ledgers.write(ledger)
+    found_count = len(ledgers.found_by_engines(ledger))
     click.echo(
-        f"the general engines find {len(ledger)} of {len(MUTANTS)} mutants; the minimum is {ledgers.LEAST_FOUND}"
+        f"the general engines find {found_count} of {len(MUTANTS)} mutants; the minimum is {ledgers.LEAST_FOUND}"
     )
-    return int(len(ledger) < ledgers.LEAST_FOUND)
+    return int(found_count < ledgers.LEAST_FOUND)
 
 
 if __name__ == "__main__":

@@ -12,9 +12,14 @@ from msgspec.structs import replace
 from redpaxos.simulation.runs.simulation import Result, run
 from tests.recipes.simulation import run as run_recipe
 from tests.simulation.classes.running import run as run_classes
+from tests.simulation.directed import backups, clocks, consumers, erasures, producers, restores
 from tests.simulation.erasures.running import run as run_erasures
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
+from tests.simulation.models.missing_machines import missing_machines
+from tests.simulation.models.record_quotas import record_quotas
+from tests.simulation.models.restored_state import restored_state
+from tests.simulation.models.verdict import Verdict
 from tests.simulation.reduced_slots import run_checked
 from tests.simulation.restores import run_on_slow_links
 from tests.simulation.situations import SITUATIONS
@@ -56,11 +61,48 @@ _OF_CLASSES = {mutant.name for mutant in classes.MUTANTS}
 class Feature(Struct, frozen=True):
     """An engine that simulates one feature, and the prefixes of the modules whose mutants it tries."""
 
-    run: Callable[[int], Result]
+    run: Callable[[int], Result | Verdict]
     modules: tuple[str, ...]
+    seed_count: int = FEATURE_SEED_COUNT
 
 
+def _by_name(*features: Feature) -> dict[str, Feature]:
+    return {feature.run.__name__: feature for feature in features}
+
+
+_PAGES = "paxos.requests.log_pages"
+_WIPES = ("actors.cycles.wipe_driver", "paxos.replica.wiper")
+# The seeds of a directed run differ in little but their timing, so a few are enough.
+_directed = partial(Feature, seed_count=24)
+DIRECTED = _by_name(
+    _directed(backups.overtaken_backups, ("admin.backup.", "paxos.requests.backups")),
+    _directed(clocks.unconfirmed_correction, ("paxos.consensus.majority_clock",)),
+    Feature(consumers.changing_workers, ("consumers.",)),
+    _directed(consumers.lost_worker, ("consumers.",)),
+    _directed(erasures.erasure_lost_during_a_backup, ("admin.backup.",)),
+    _directed(erasures.free_pages, (*_WIPES, "actors.storage.")),
+    _directed(erasures.recovered_erasure, ("paxos.replica.erasure_barrier",)),
+    _directed(erasures.partly_trimmed_slot, ("paxos.slots.", "paxos.replica.reducer")),
+    _directed(erasures.poll_behind_a_trim, (_PAGES,)),
+    _directed(erasures.poll_behind_an_erasure, (_PAGES,)),
+    _directed(erasures.repairs_between_wipes, (*_WIPES, "paxos.scrub.")),
+    _directed(erasures.stale_reads, (_PAGES, "rpc.log_reader", "rpc.selection_reader")),
+    _directed(erasures.undeleted_votes, _WIPES),
+    _directed(erasures.unfinalized_upgrade, ("paxos.replica.purge",)),
+    _directed(erasures.votes_beyond_the_log, _WIPES),
+    _directed(producers.resumed_producers, ("rpc.producer",)),
+    _directed(restores.poll_before_a_restore, (_PAGES,)),
+    _directed(restores.restart_during_a_restore, ("paxos.replica.executor",)),
+    _directed(restores.stalled_restore, ("paxos.requests.restore_gate",)),
+)
+MODELS = _by_name(
+    Feature(missing_machines, ("paxos.replica.", "paxos.machines.loading")),
+    Feature(record_quotas, ("paxos.machines.kv.",)),
+    Feature(restored_state, ("paxos.machines.kv.", "paxos.replica.executor")),
+)
 FEATURES = {
+    **DIRECTED,
+    **MODELS,
     "clocks": Feature(
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)
     ),
@@ -83,7 +125,7 @@ class HungError(BaseException):
     """A mutated run did not terminate. This is not an Exception, which a simulated node would treat as its own."""
 
 
-def simulate(seed_count: int = SEED_COUNT, run: Callable[[int], Result] = run) -> Finding:
+def simulate(seed_count: int = SEED_COUNT, run: Callable[[int], Result | Verdict] = run) -> Finding:
     """Simulate random clusters, seed by seed, until an invariant is violated."""
     for seed in range(seed_count):
         try:
@@ -132,7 +174,7 @@ BUDGETS = {
     "recipes": RECIPE_SEED_COUNT,
     "classes": CLASS_SEED_COUNT,
     "situations": SITUATION_SEED_COUNT,
-    **dict.fromkeys(FEATURES, FEATURE_SEED_COUNT),
+    **{name: feature.seed_count for name, feature in FEATURES.items()},
 }
 
 

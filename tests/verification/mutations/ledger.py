@@ -11,9 +11,13 @@ LEAST_FOUND = 45
 LEDGER = Path(__file__).with_name("ledger.json")
 
 Ledger = dict[str, dict[str, list[int] | None]]
-"""The engines that catch each mutant, by its name. Mutants that no engine catches are omitted.
+"""The engines that catch each mutant, by its name.
 
 One of the engines has the number and variant of a seed that catches the mutant, once a search has recorded it.
+"""
+OWN_TEST = "own test"
+"""Stands in place of the engines if none catches a mutant. Such an entry is replayed by the test that the mutant names,
+and does not count as found.
 """
 
 HEAD = """# Mutants
@@ -45,6 +49,11 @@ def read() -> Ledger:
     return {name: engines for name, engines in json.loads(LEDGER.read_text()).items() if name in BY_NAME}
 
 
+def found_by_engines(ledger: Ledger) -> Ledger:
+    """Return the entries of the mutants that a general checker catches."""
+    return {name: engines for name, engines in ledger.items() if OWN_TEST not in engines}
+
+
 def write(ledger: Ledger) -> None:
     """Save the ledger with one mutant per line."""
     lines = ",\n".join(
@@ -55,6 +64,7 @@ def write(ledger: Ledger) -> None:
 
 def table(ledger: Ledger) -> str:
     """Return the catalogue and the ledger as tables in Markdown."""
+    ledger = found_by_engines(ledger)
     rows = [HEAD.format(found=len(ledger), total=len(MUTANTS))]
     rows += [
         _row(one.name, one.breaks, f"`{one.function}`", f"`{_test(one.test)}`", ", ".join(ledger.get(one.name, ())))

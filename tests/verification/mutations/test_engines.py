@@ -10,8 +10,9 @@ from redpaxos.simulation.runs.drawing import picture
 from redpaxos.simulation.runs.minimize import Minimizer, size
 from redpaxos.simulation.runs.simulation import Result, run
 from tests.verification.mutations import engines
+from tests.verification.mutations.catalogue import erasures
 from tests.verification.mutations.catalogue.all import BY_NAME, MUTANTS
-from tests.verification.mutations.ledger import LEAST_FOUND, read, table
+from tests.verification.mutations.ledger import LEAST_FOUND, OWN_TEST, found_by_engines, read, table
 from tests.verification.mutations.mutant import Mutant, mutated
 
 LEDGER = read()
@@ -41,7 +42,27 @@ def broken(invariant: str, seed_count: int = 40) -> Result:
 
 
 def test_the_general_engines_caught_most_mutants() -> None:
-    assert len(LEDGER) >= LEAST_FOUND
+    assert len(found_by_engines(LEDGER)) >= LEAST_FOUND
+
+
+def test_each_entry_of_the_ledger_has_either_engines_or_its_own_test():
+    for name, entry in LEDGER.items():
+        assert entry == {OWN_TEST: None} or entry.keys() <= engines.ENGINES.keys(), name
+
+
+def test_an_engine_catches_the_mutant_of_each_rule_of_erasures():
+    assert {mutant.name for mutant in erasures.MUTANTS} <= found_by_engines(LEDGER).keys()
+
+
+def test_a_mutant_that_only_its_own_test_catches_does_not_count_as_found():
+    assert table({MUTANTS[0].name: {OWN_TEST: None}}) == table({})
+
+
+@pytest.mark.parametrize("name", [*engines.DIRECTED, *engines.MODELS])
+@pytest.mark.slow
+def test_a_directed_run_or_a_model_finds_no_violation_in_the_real_code(name):
+    for seed in range(20 if name in engines.MODELS else 3):
+        assert engines.FEATURES[name].run(seed).violation is None, f"seed {seed}"
 
 
 @pytest.mark.parametrize("invariant", BROKEN_BY)

@@ -4,7 +4,7 @@ The process collects the tests once and then tries many mutants, because collect
 """
 
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from functools import partial
 from multiprocessing import get_context
@@ -34,10 +34,11 @@ _UNKNOWN_NAME = re.compile(r"NameError|UnboundLocalError|AttributeError: (?!'Non
 
 
 @contextmanager
-def trials() -> Iterator[Trial]:
-    """Start the process, and stop it afterwards."""
+def trials(cases: Iterable[Mutant | Pair] = (*MUTANTS, *PAIRS)) -> Iterator[Trial]:
+    """Start a process that can try these cases, and stop it afterwards."""
+    files = {str(ROOT / case.test.partition("::")[0]) for case in cases}
     ours, theirs = get_context("spawn").Pipe()
-    process = get_context("spawn").Process(target=_serve, args=(theirs,))
+    process = get_context("spawn").Process(target=_serve, args=(theirs, files))
     process.start()
     theirs.close()
 
@@ -52,8 +53,7 @@ def trials() -> Iterator[Trial]:
         process.join()
 
 
-def _serve(cases: Connection) -> None:
-    files = {str(ROOT / case.test.partition("::")[0]) for case in (*MUTANTS, *PAIRS)}
+def _serve(cases: Connection, files: set[str]) -> None:
     pytest.main([*_OPTIONS, *sorted(files)], plugins=[_Server(cases)])
 
 

@@ -103,7 +103,7 @@ ENGINES = (
     Engine("properties", "examples for each test with hypothesis", 60, _properties),
     _in_parts(
         "planted",
-        "mutants that the general engines must still catch",
+        "mutants of the ledger, each from its seed or by its own test",
         max(LEAST_FOUND, len(read())),
         "tests.verification.prove.mutations",
     ),

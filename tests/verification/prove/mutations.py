@@ -3,7 +3,7 @@ mutants.
 
 Each mutant is replayed from its known seed. If that fails, a short search looks for another seed, beginning with
 the same faults under other timing. `--record` searches longer for the mutants that were not found, and saves all new
-seeds in the ledger.
+seeds in the ledger. An entry that says "own test" has no seed, and is replayed by the test that its mutant names.
 
 The run resumes from FILE, which is proof/planted.json by default.
 """
@@ -17,8 +17,10 @@ from pathlib import Path
 import click
 
 from tests.helpers.parts import Ended, parse_arguments, read_kept, work_off
-from tests.verification.mutations.ledger import Ledger, read, write
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.ledger import OWN_TEST, Ledger, read, write
 from tests.verification.mutations.seeds import catch
+from tests.verification.mutations.trials import trials
 
 # Shares of an engine's budget. In the simulator, they are 100 and 1,600 seeds.
 SHORT_SHARE = 0.25
@@ -30,11 +32,20 @@ _CAUGHT = re.compile(r"(\w+), seed (\d+), variant (\d+): ")
 def find_again(name: str, share: float) -> Ended:
     """Run the engines that previously caught a mutant, until one catches it."""
     ledger = read()
+    if OWN_TEST in ledger[name]:
+        return _run_own_test(name)
     caught = catch(name, ledger, share)
     if caught is None:
         return Ended(f"NOT FOUND ANY MORE by: {', '.join(ledger[name])}", is_wrong=True)
     seed, violation = caught
     return Ended(f"{seed.engine}, seed {seed.number}, variant {seed.variant}: {violation}")
+
+
+def _run_own_test(name: str) -> Ended:
+    mutant = BY_NAME[name]
+    with trials([mutant]) as complaint_on:
+        complaint = complaint_on(mutant)
+    return Ended(complaint or f"caught only by its own test, {mutant.test}", is_wrong=bool(complaint))
 
 
 def changed_entries(ledger: Ledger, kept: Path) -> Ledger:

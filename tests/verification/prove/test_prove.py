@@ -184,6 +184,16 @@ def test_a_mutant_that_no_engine_catches_any_more_is_reported(monkeypatch: pytes
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(300)
+@pytest.mark.parametrize("is_harmless", [False, True])
+def test_an_entry_without_an_engine_is_replayed_by_its_own_test(monkeypatch, is_harmless):
+    mutant = BY_NAME["a late bound on ids changes a finished restore"]
+    monkeypatch.setitem(BY_NAME, "tried", replace(EQUIVALENT[0], test=mutant.test) if is_harmless else mutant)
+    monkeypatch.setattr(mutations, "read", lambda: {"tried": {ledger.OWN_TEST: None}})
+    assert mutations.find_again("tried", 0).is_wrong == is_harmless
+
+
+@pytest.mark.slow
 def test_a_new_seed_is_recorded_on_request_by_the_printed_command(tmp_path, monkeypatch, capsys):
     name = "an acceptor keeps its promise in memory only"
     monkeypatch.setattr(ledger, "LEDGER", tmp_path / "ledger.json")

@@ -1,0 +1,311 @@
+"""Lead replicas to miss an erasure or a trim, and leave copies of a value where a wipe could overlook them."""
+
+import io
+import json
+from contextlib import suppress
+from functools import partial, wraps
+from itertools import count
+from unittest.mock import patch
+
+from msgspec.structs import replace
+
+from redpaxos.admin.backup.file import BackupFile, EntryRecord
+from redpaxos.admin.backup.source import take_backup
+from redpaxos.errors import ConflictError, NotDoneError, TrimmedError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.releases import REFUSED_VALUE_RELEASE
+from redpaxos.paxos.values import ERASED, Command
+from redpaxos.simulation.checkers.pages import PAGES
+from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER
+from tests.helpers.backup_checker import at_stage
+from tests.helpers.retention import PURGING, truncate
+from tests.simulation.directed.running import (
+    ONE_NODE,
+    SEPARATE_ROLES,
+    DirectedSimulation,
+    cut_off,
+    losing,
+    poll,
+    quiet_plan,
+)
+from tests.simulation.erasures.hiding import ACTORS, HIDING, HidingChecker
+from tests.simulation.erasures.plans import SHORT_WAITS
+from tests.simulation.erasures.wiping import RowChecker, WipeChecker
+from tests.simulation.library import USER
+
+_REPLICAS = ("p1", "p2", "l1")
+_STREAM = "a"
+# A node that gets none of these messages neither catches up nor truncates.
+_PROGRESS_KINDS = ("Heartbeat", "Accept", "Decided", "ChosenPage", "VotesPage", "SnapshotSaved")
+
+
+class _ErasingSimulation(DirectedSimulation):
+    """A directed run with the checkers of tests/simulation/erasures."""
+
+    def __init__(self, plan, script):
+        super().__init__(replace(plan, limits=(*plan.limits, *SHORT_WAITS)), script)
+        self.cluster.actors = ACTORS
+        self.cluster.lists_non_members = True
+        self.cluster.disk_observer = RowChecker(self.invariants, self.world.fired)
+        self._hiding = HidingChecker(self.invariants, self.nodes, self.world.fired)
+        self._publisher = self.network.endpoint(f"{USER}publisher")
+        self._numbers = count()
+
+    def _inspect(self, endpoint, channel, payload):
+        seen = super()._inspect(endpoint, channel, payload)
+        self._hiding.inspect(endpoint.name, channel, payload, seen)
+        return seen
+
+    def secrets(self, value_count):
+        return [f"secret-{next(self._numbers)}-0" for _ in range(value_count)]
+
+    def append(self, client, slot_count):
+        for value in self.secrets(slot_count):
+            client.stream(_STREAM).append(value)
+
+    def append_with_refused_copy(self, client):
+        """Fill a slot with three entries and a refused append of their values. Return the last entry."""
+        values = self.secrets(3)
+
+        def compete():
+            with suppress(ConflictError):
+                client.stream("contested").append(*values, if_version=0)
+
+        self.append(client, 1)
+        # The first append fills the window, so that the others share the next slot.
+        for thread in [self.threads.start(act) for act in (partial(self.append, client, 1), compete, compete)]:
+            thread.join()
+        self.sleep(0.3)
+        return self.log.streams["contested"][-1]
+
+    def publish(self, value):
+        request = {"id": f"published-{next(self._numbers)}", "value": value}
+        self.invariants.requests.note_command(LOG, Command(request["id"], json.dumps(value).encode()))
+        self._publisher.publish(CHANNELS.json_channel("propose"), json.dumps(request).encode())
+
+    def erase(self, client, *revisions):
+        self._hiding.requested.update(revisions)
+        client.erase(revisions)
+        self._hiding.acknowledge(revisions)
+
+    def wipe(self, client):
+        checker = WipeChecker(self.invariants, self.log.chosen_through, self.log.first_revision)
+        running = [node for node in self.nodes.values() if node.is_up]
+        client.wipe(skip_absent=len(running) < len(self.nodes), timeout=30)
+        assert checker.check(running), "no value was searched for"
+
+    def flip_row(self, node, slot):
+        (store,) = self.nodes[node].stores.values()
+        rows = [row for row in store.intact_rows() if (row.group, row.slot) == (LOG, slot)]
+        with patch.object(store, "intact_rows", lambda: rows):
+            assert store.flip_any_row(self.rng), "no row was flipped"
+
+    def check_confirmed(self, read):
+        """Check a read of all entries that needs a quorum. It may fail, but must not be stale."""
+        revisions = []
+        with suppress(NotDoneError):
+            for entry in read:
+                revisions.append(entry.revision)
+                if entry.revision in self.log.erased and entry.json not in (ERASED, ERASED.decode()):
+                    self.invariants.fail(HIDING, f"a confirmed read has revision {entry.revision}")
+            if revisions != [entry.revision for entry in self.log.entries]:
+                self.invariants.fail(PAGES, f"a confirmed read has only the revisions {revisions}")
+
+
+def _seeded(nodes=SEPARATE_ROLES, *, has_real_stores=False, **settings):
+    """Turn a script into a function that runs a seed."""
+
+    def decorate(script):
+        @wraps(script)
+        def run(seed):
+            plan = replace(quiet_plan(seed, nodes, **settings), has_real_stores=has_real_stores)
+            return _ErasingSimulation(plan, script).run()
+
+        return run
+
+    return decorate
+
+
+# ---- replicas that lag -----------------------------------------------------------------------------------------------
+
+
+@_seeded(page_bytes=64)
+def poll_behind_an_erasure(run, client):
+    """A poll waits on a learner that hears of an erasure before it gets the erased entry."""
+    run.append(client, 1)
+    run.sleep(0.3)
+    poll(client, "l1", 2)
+    with cut_off(run.network, "l1", except_for=("Heartbeat",)):
+        run.append(client, 6)
+        run.erase(client, 2)
+        run.sleep(0.3)
+    run.sleep(1.0)
+
+
+@_seeded(snapshot_bytes=1, kept_log_bytes=1)
+def poll_behind_a_trim(run, client):
+    """A stream is followed on a learner that misses its next entry, which is then trimmed."""
+
+    def follow():
+        with suppress(TrimmedError):
+            next(client.stream(_STREAM).read(run.log.last_version(_STREAM) + 1, follow=True, node="l1"))
+
+    run.append(client, 1)
+    # The learner gives up its state in the first round, and gets no snapshot that would end its polls in the second.
+    with losing(run.network, lambda source, target, kind: kind == "SnapshotPage"):
+        for _ in range(2):
+            follower = run.threads.start(follow)
+            run.sleep(0.3)
+            with cut_off(run.network, "l1"):
+                run.append(client, 1)
+                client.trim(client.propose("later").revision + 1)
+                truncate(client)
+                run.sleep(1.0)
+            run.sleep(8.0)
+            if not follower.dead:
+                run.invariants.fail("progress", "a reader gets neither the next entry nor an error")
+
+
+@_seeded(window_slots=1)
+def recovered_erasure(run, client):
+    """A new leader has only heard of an erasure, and recovers the erased entry from the votes."""
+    run.append(client, 1)
+    leader = run.nodes[run.nemesis.leader()]
+    with losing(run.network, lambda source, target, kind: kind in ("Decided", "ChosenPage", "VotesPage")):
+        run.append(client, 1)
+        run.erase(client, 2)
+        run.sleep(0.3)
+        leader.crash()
+        run.sleep(3.0)
+    leader.start()
+
+
+@_seeded(page_bytes=64)
+def stale_reads(run, client):
+    """Reads with a quorum begin or continue on a follower that has missed an erasure."""
+    (follower,) = {"p1", "p2"} - {run.nemesis.leader()}
+
+    def continued_on_follower(entries):
+        yield next(entries)
+        with losing(run.network, lambda source, target, kind: target.startswith(USER) and source != follower):
+            yield from entries
+
+    run.append(client, 6)
+    # A node that knows of no erasure at all may yield its entries before a read fails (docs/erasing.md).
+    run.erase(client, 1)
+    run.sleep(0.3)
+    with cut_off(run.network, follower):
+        run.erase(client, 6)
+        for read in (client.log, client.stream(_STREAM).read):
+            run.check_confirmed(continued_on_follower(read(needs_quorum=True, timeout=3)))
+            run.check_confirmed(read(needs_quorum=True, node=follower, timeout=1))
+
+
+@_seeded(page_bytes=64)
+def erasure_lost_during_a_backup(run, client):
+    """During a backup, the replicas lose power and perhaps their unsynced erasure, and cannot catch up."""
+
+    def cut_power():
+        run.network.cuts.update((source, target) for source in run.nodes for target in _REPLICAS)
+        for name in _REPLICAS:
+            run.nodes[name].crash()
+            run.nodes[name].start()
+        run.world.after(4.0, run.network.cuts.clear)
+
+    def saved_entries():
+        progress = at_stage("saving log entries", cut_power)
+        take_backup(client, CLUSTER, file := io.BytesIO(), needs_quorum=True, progress=progress)
+        yield from BackupFile(file).records(EntryRecord)
+
+    run.append(client, 6)
+    run.sleep(0.3)
+    for name in _REPLICAS:
+        run.nodes[name].disk("log").sync()
+    run.erase(client, 6)
+    run.check_confirmed(saved_entries())
+
+
+# ---- wipes -----------------------------------------------------------------------------------------------------------
+
+
+@_seeded()
+def undeleted_votes(run, client):
+    """For some seconds of a wipe, an acceptor does not hear that it may delete its votes."""
+    run.append(client, 3)
+    run.erase(client, 2)
+    run.network.cuts.update((name, "a1") for name in run.nodes)
+    run.world.after(5.0, run.network.cuts.clear)
+    run.wipe(client)
+
+
+# With a second proposer, the wipe would cause a failover, which turns the votes into new entries.
+@_seeded(tuple(node for node in SEPARATE_ROLES if node.name != "p2"), batch_bytes=1, quorum_first=False)
+def votes_beyond_the_log(run, client):
+    """One acceptor has voted for copies of a value in many slots, which the restarted leader does not find."""
+    (value,) = run.secrets(1)
+    client.propose(value)
+    leader = run.nodes[run.nemesis.leader()]
+    with losing(run.network, lambda source, target, kind: target not in (leader.name, "a3")):
+        for _ in range(30):
+            run.publish(value)
+        run.sleep(0.1)
+        leader.crash()
+    with cut_off(run.network, "a3"):
+        leader.start()
+        run.sleep(2.0)
+        run.erase(client, 1)
+    run.wipe(client)
+
+
+@_seeded(window_slots=1, scrub_seconds=1.0, quorum_first=False)
+def repairs_between_wipes(run, client):
+    """A learner and an acceptor miss a wipe. Then a damaged row is repaired from a copy of the other form."""
+    entry = run.append_with_refused_copy(client)
+    run.erase(client, entry.revision)
+    victim, absent, source = (("p1", "l1", "l1"), ("l1", "l1", "p1"), ("a3", "a3", "p1"))[run.plan.seed % 3]
+    run.nodes[absent].stop()
+    run.wipe(client)
+    with (
+        losing(run.network, lambda sender, target, kind: target == absent and kind in _PROGRESS_KINDS),
+        losing(run.network, lambda sender, target, kind: kind == "LearnedCopy" and sender != source),
+    ):
+        run.nodes[absent].start()
+        run.sleep(0.5)
+        run.flip_row(victim, entry.slot)
+        run.sleep(3.0)
+    run.wipe(client)
+
+
+@_seeded(window_slots=1)
+def partly_trimmed_slot(run, client):
+    """A trim ends inside a slot with a refused append, before or after a wipe has reduced that slot."""
+    entry = run.append_with_refused_copy(client)
+    run.erase(client, 1)
+    for step in run.rng.sample((partial(run.wipe, client), partial(client.trim, entry.revision)), 2):
+        step()
+        run.sleep(1.0)
+
+
+def unfinalized_upgrade(seed):
+    """A slot with a refused append is truncated while the cluster version does not allow reduced slots."""
+
+    def script(run, client):
+        run.append_with_refused_copy(client)
+        truncate(client)
+        client.trim(2)
+        run.sleep(2.0)
+
+    plan = quiet_plan(seed, SEPARATE_ROLES, window_slots=1, **PURGING)
+    nodes = tuple(replace(node, release=REFUSED_VALUE_RELEASE - 1) for node in plan.nodes)
+    return _ErasingSimulation(replace(plan, nodes=nodes, is_founded=False), script).run()
+
+
+@_seeded(ONE_NODE, has_real_stores=True)
+def free_pages(run, client):
+    """The erased values fill several pages of the databases."""
+    entries = client.stream(_STREAM).append(*run.secrets(900))
+    # A stopping node moves its journals to its databases.
+    run.nodes["n1"].stop()
+    run.nodes["n1"].start()
+    run.erase(client, *(entry.revision for entry in entries))
+    run.wipe(client)
