@@ -4,7 +4,9 @@ from collections import Counter
 from contextlib import suppress
 from functools import partial
 from types import SimpleNamespace
+from unittest.mock import patch
 
+from redpaxos.consumers import failures
 from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.simulation.scenarios.limits import overridden
@@ -108,7 +110,8 @@ def _simulate(seed, script):
         ("redpaxos.consumers.threads", "queue", SimpleNamespace(SimpleQueue=partial(VirtualQueue, run.world))),
         ("tests.consumers.checker", "monotonic", run.world.moment),
     )
-    with overridden(stand_ins):
+    # Each failure of the handler would log a traceback.
+    with overridden(stand_ins), patch.object(failures.log, "disabled", True):
         return run.run()
 
 
