@@ -80,6 +80,7 @@ def test_an_import_resumes_after_any_line(client, step):
         assert has_exactly(client, MIXED[: end + step])
 
 
+@pytest.mark.slow
 def test_the_short_pauses_of_a_pipe_do_not_change_the_appends(client, monkeypatch):
     class Pausing(io.RawIOBase):
         def __init__(self, stream, on_pause):
