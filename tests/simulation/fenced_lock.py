@@ -95,7 +95,11 @@ class FencedLock(Model[Grant]):
         reported = [
             operation for operation in operations if operation.input[0] == "holder" or len(operation.input) == 3
         ]
-        return type(self)(self._expires, frozenset(_owner(operation) for operation in reported), self._initial)
+        model = type(self)(self._expires, frozenset(_owner(operation) for operation in reported), self._initial)
+        # A failed release of a token that no acquire has returned rules out that token, and so changes the state.
+        granted = {("release", each.input[1], each.output) for each in operations if each.input[0] == "acquire"}
+        model.unknown_only_enables = all(each.input in granted for each in operations if each.output is False)
+        return model
 
     def midway(self) -> Self:
         return type(self)(self._expires, self._named, _MIDWAY)
@@ -107,7 +111,7 @@ class FencedLock(Model[Grant]):
     def observes(self, input: Input, output: ObservedOutput) -> bool:
         if self._expires and (output is False or (input[0] == "holder" and output is None)):
             return False  # The response may show that a grant has ended.
-        return input[0] == "holder" or output is None or output is False
+        return input[0] == "holder" or output is None or (output is False and self.unknown_only_enables)
 
     def needs(self, input: Input, output: ObservedOutput) -> Hashable:
         match input:

@@ -8,7 +8,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from redpaxos.simulation.linearizability.check import Linearizable, NotLinearizable, check
-from redpaxos.simulation.linearizability.history import Input, Operation
+from redpaxos.simulation.linearizability.history import Input, Operation, RecordedOutcome
 from redpaxos.simulation.linearizability.models import KeyValueModel, Model, ObservedOutput
 from redpaxos.simulation.linearizability.models.key_value import KeyState
 from redpaxos.simulation.linearizability.shrinking import look_nearby
@@ -69,6 +69,23 @@ def test_a_model_with_only_the_required_methods_is_checked_too(operations: list[
 def test_a_real_run_is_always_accepted(name: str, data: st.DataObject) -> None:
     model, answered = OBJECTS[name]
     assert judge(model, data.draw(real_history(model, answered, longest=40)))
+
+
+@pytest.mark.parametrize("is_release_answered", [False, True])
+def test_a_failed_release_may_follow_the_release_of_a_token_that_no_client_saw(is_release_answered: bool) -> None:
+    def call(input, invoked, output=None, responded=None):
+        outcome = RecordedOutcome.DONE if responded else RecordedOutcome.UNKNOWN
+        return Operation(f"client{invoked}", "key", input, output, invoked, responded, outcome)
+
+    history = [
+        call(("acquire", "a"), 1),
+        call(("acquire", "a"), 2, None, 2),
+        call(("release", "a", 1), 3, True, 6) if is_release_answered else call(("release", "a", 1), 3),
+        call(("acquire", "b"), 4),
+        call(("release", "a", 1), 5, False, 5),
+        call(("release", "b", 2), 7, True, 7),
+    ]
+    assert judge(OBJECTS["lock"][0], history)
 
 
 @pytest.mark.parametrize("name", OBJECTS)
