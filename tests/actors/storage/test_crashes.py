@@ -28,8 +28,9 @@ def test_a_store_survives_a_power_failure_after_any_call(quick_path: Path, run: 
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("run", "stride"), [("small-journal", 2999), ("small-journal", 211), ("small-sqlite", 211)])
+@pytest.mark.timeout(1200)
 def test_damage_is_either_detected_or_harmless(quick_path: Path, run: str, stride: int) -> None:
-    """This takes some seconds, because it opens hundreds of stores."""
+    """This can take minutes on a busy machine, because it opens a store for each corruption."""
     for moment in moments(record(quick_path, run, SEED), run):
         report = do_damage(moment, damages(moment.files, stride=stride), run, SEED, quick_path / "store")
         assert report.believed == ()

@@ -80,7 +80,7 @@ class Collector(pykka.ThreadingActor):
 
     def on_receive(self, message):
         if self._may_work is not None:
-            self._may_work.wait(SECONDS)
+            self._may_work.wait(6 * SECONDS)  # The test makes hundreds of appends meanwhile.
             self._may_work.set()  # A failed test must not wait for each message.
         self._seen.put(message)
 
