@@ -293,7 +293,7 @@ def test_a_stop_waits_for_a_store_that_closes_slowly(cluster, monkeypatch):
 
     class Slow(MemoryStorage):
         def close(self):
-            time.sleep(4)
+            time.sleep(4)  # The injected fault: a disk that is slower than _STOP_SECONDS for both actors together.
             super().close()
             closed.append(self)
 
