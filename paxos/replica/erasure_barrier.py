@@ -91,10 +91,6 @@ class ErasureBarrier:
         is_early = self._deadline_milliseconds is not None and self._time.milliseconds < self._deadline_milliseconds
         return is_early and self._replica.next_slot < self._ready_slot
 
-    def read_delay_seconds(self) -> float:
-        """Return an upper bound for the time by which this replica's start delays a read."""
-        return _WAIT_MILLISECONDS / 1000 if self.is_starting() and self._replica.next_revision > 1 else 0.0
-
     def has_leader(self) -> bool:
         """Return whether a replica that is behind has had a recent heartbeat, and so can expect to catch up."""
         return self._time.milliseconds < self._heartbeat_at_milliseconds + _WAIT_MILLISECONDS

@@ -60,6 +60,22 @@ class PageReader:
         """Return the page. `number` is the number of the request."""
         return self._read_stream(number) if self._selection.stream else self._read_log(number)
 
+    def placeholder(self, number: int) -> SelectedPage | None:
+        """Return a page that continues at the requested position, or None if the request is for the oldest entry.
+
+        The page does not say what is trimmed, because a client would compare that with the entries that it lacks.
+        """
+        selection = self._selection
+        position = selection.position
+        if not position and not selection.is_backwards:
+            return None
+        if not selection.stream:
+            return SelectedPage(number, (), 0, self._end_revision, position)
+        last = self._store_reader.last_version(selection.stream)
+        if selection.is_backwards:
+            position = min(position or last, last)
+        return SelectedPage(number, (), 0, self._end_revision, position if position <= last else 0, 0, last)
+
     @property
     def _is_full(self) -> bool:
         return self.cost_seconds >= _PAGE_SECONDS or self._left_bytes <= 0 or len(self._entries) >= self._limit_count

@@ -37,6 +37,5 @@ The engine, which has no thread, lock or clock of its own, so that the simulator
     sessions/    executes operations exactly once
     reads        reads state machines and the log
     read_ahead   requests the next page of the log early
-    starting_nodes  extends the timeout of a read that a starting node delays
     polls        lets the followers of the log share their waiting
 """

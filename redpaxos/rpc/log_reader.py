@@ -54,8 +54,7 @@ from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.read_ahead import ReadAhead
-from redpaxos.rpc.reads import PAGE_SECONDS, AnyPage, Page, PageRequest
-from redpaxos.rpc.starting_nodes import outlast_start
+from redpaxos.rpc.reads import PAGE_SECONDS, AnyPage, PageRequest
 from redpaxos.rpc.thread import ClientThread
 from redpaxos.support.extras import Extensible, extra_property, extras_of, with_extras
 
@@ -490,22 +489,23 @@ class LogReader:
             raise NotDoneError(f"{_NO_QUORUM} within {timeout} s: {advice} ({self._thread.where})")
         return page
 
-    def any_page(
-        self, group: str, request: PageRequest, kind: type[Page], node: str, timeout: float
-    ) -> tuple[str, Page]:
-        """Return the responding node and its page, which no quorum confirms."""
-        read = partial(self._reads.read_page, group, request, kind, node)
-        return self._thread.run(lambda: outlast_start(self._thread.engine.connection, node, read, timeout))
-
     def _entries(self, group: str, revision: int, node: str, timeout: float) -> tuple[str, LogPage]:
         """Return the responding node, and a page of the group's entries starting at this revision."""
         check_type("node", node or "", str)
         # The response echoes the number, so a random number distinguishes it from responses to other requests.
         request = ReadLog(secrets.randbits(60), revision)
-        return read_within(self._thread, timeout, lambda left: self.any_page(group, request, LogPage, node, left))
+        return read_within(
+            self._thread,
+            timeout,
+            lambda left: self._thread.run(self._reads.read_page, group, request, LogPage, node, left),
+        )
 
     def _slots(self, slot: int, node: str, timeout: float) -> tuple[str, SlotsPage]:
         """Return the responding node, and a page of the log's slots starting at this slot."""
         check_type("node", node or "", str)
         request = ReadSlots(secrets.randbits(60), slot)
-        return read_within(self._thread, timeout, lambda left: self.any_page(LOG, request, SlotsPage, node, left))
+        return read_within(
+            self._thread,
+            timeout,
+            lambda left: self._thread.run(lambda: self._reads.read_page(LOG, request, SlotsPage, node, left)),
+        )

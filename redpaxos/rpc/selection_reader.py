@@ -190,7 +190,7 @@ class SelectionReader:
 
     def _any_page(self, selection: Selection, seconds: float) -> tuple[str, SelectedPage]:
         request = ReadSelection(secrets.randbits(60), selection)
-        return self._log_reader.any_page(LOG, request, SelectedPage, self._node, seconds)
+        return self._thread.run(lambda: self._reads.read_page(LOG, request, SelectedPage, self._node, seconds))
 
     def _await_page(self, selection: Selection, idle_seconds: float = math.inf) -> SelectedPage:
         """Wait for a new entry of the selection, and return the next page, which may be empty."""

@@ -194,3 +194,27 @@ def test_the_former_release_opens_no_store_after_finalization_and_fails_its_heal
     cluster.kill("late")
     cluster.start("n3")
     eventually(lambda: run(cluster, "status --check --node n3")[0] == 0)
+
+
+def test_short_reads_of_an_old_client_outlast_the_wait_of_a_starting_node(redis_server, tmp_path, releases):
+    reads = {
+        "client.log(2, ": ["b", "c"],
+        "client.log(2, prefix='order/', ": ["b", "c"],
+        "client.stream('order/1').read(2, ": ["b", "c"],
+        "client.stream('order/1').read(backwards=True, limit=2, ": ["c", "b"],
+    }
+    with (
+        Cluster(redis_server, tmp_path, name="starting") as cluster,
+        cluster.client() as client,
+        releases[EARLIER[-1]].client(cluster) as old,
+    ):
+        cluster.start()
+        eventually(lambda: client.stream("order/1").append("a", "b", "c", id="first"), 60)
+        client.trim(2, timeout=60)
+        assert len(list(client.log(2, node="n1", needs_quorum=True, timeout=60))) == 2
+        assert cluster.terminate("n2") == cluster.terminate("n3") == 0
+        for read, values in reads.items():
+            assert cluster.terminate("n1") == 0
+            cluster.start("n1")
+            client.end_revision(node="n1", timeout=60)
+            assert old(f"[entry.value for entry in {read}node='n1', timeout=1.5)]") == values

@@ -64,6 +64,9 @@ class PageChecker:
         selection = self._requests.get((client, page.number))
         if selection is None:
             return
+        if not page.first_revision:
+            self._report(who, selection, self._wrong_placeholder(selection, page))
+            return
         problem = self._wrong_bounds(page) or self._wrong_versions(selection.stream, page)
         self._report(who, selection, problem or self._wrong_content(selection, page))
 
@@ -117,6 +120,18 @@ class PageChecker:
         return ""
 
     # ---- the entries -------------------------------------------------------------------------------------------------
+
+    def _wrong_placeholder(self, selection: Selection, page: SelectedPage) -> str:
+        """Check that a starting node's empty page makes its client skip nothing."""
+        if page.entries or page.is_trimmed or page.end_revision > len(self._log.entries) + 1:
+            return "a placeholder has entries, is refused, or ends beyond the log"
+        position = selection.position
+        last = self._log.version_before(selection.stream, page.end_revision) if selection.stream else 0
+        if selection.stream and not 0 < position <= last:
+            position = last if selection.is_backwards else 0
+        if (page.next_position, page.last_version) == (position, last):
+            return ""
+        return f"a placeholder must continue at {position}, with the last version {last}"
 
     def _wrong_content(self, selection: Selection, page: SelectedPage) -> str:
         first = page.first_version if selection.stream else page.first_revision

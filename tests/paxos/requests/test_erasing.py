@@ -10,9 +10,27 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.backups import ExecuteVotes, ReadBackup, SavedVote, Section
 from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Erased, Expired, Propose
-from redpaxos.paxos.messages.log import EntriesErased, EraseEntries, ReadSelection, ReadSlots, Selection
+from redpaxos.paxos.messages.log import (
+    EntriesErased,
+    EraseEntries,
+    LogStart,
+    ReadSelection,
+    ReadSlots,
+    SelectedPage,
+    Selection,
+    SlotsPage,
+)
 from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
-from redpaxos.paxos.messages.wire import AskChosen, Decided, Heartbeat, Outcome, OutcomeKind, ReadLog, SubmitAppend
+from redpaxos.paxos.messages.wire import (
+    AskChosen,
+    Decided,
+    Heartbeat,
+    LogPage,
+    Outcome,
+    OutcomeKind,
+    ReadLog,
+    SubmitAppend,
+)
 from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.releases import ERASE_RELEASE
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
@@ -22,7 +40,7 @@ from redpaxos.paxos.requests.erasing import EraseHandler
 from redpaxos.paxos.requests.json_reads import NEXT_READ
 from redpaxos.paxos.requests.log_pages import CONTINUE
 from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, Append, Command, Erase, Part, Upgrade
+from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, Append, Command, Erase, Part, Trim, Upgrade
 from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context
 from tests.paxos.requests.append_leader import Announcing, Leader, published
 from tests.paxos.requests.retention_node import Node
@@ -208,7 +226,7 @@ def test_a_replica_without_state_stops_serving_at_an_erasure_and_drops_the_reads
 @pytest.mark.parametrize("has_leader", [True, False])
 def test_a_starting_node_delays_reads_until_a_heartbeat_or_for_two_seconds(leader, has_leader):
     leader.restart(awaits_heartbeat=True)
-    assert "Page" not in repr([leader.receive(each, "c") for each in (ReadLog(7, 1), BACKUP)])
+    assert "Page" not in repr([leader.receive(each, "c") for each in (POLLS[0], BACKUP)])
     leader.receive(Heartbeat(COMPETING_BALLOT, 0, is_recovering=True), "p2")
     leader.context.time.milliseconds += 1999
     assert leader.receive(Expired(CONTINUE)) == []
@@ -217,6 +235,32 @@ def test_a_starting_node_delays_reads_until_a_heartbeat_or_for_two_seconds(leade
     else:
         leader.context.time.milliseconds += 1
     assert is_hidden(leader.receive(Expired(CONTINUE)))
+
+
+@pytest.mark.parametrize(
+    ("read", "pages"),
+    [
+        (ReadLog(7, 1), [LogPage(7, (), 4)]),
+        (ReadSlots(7, 0), [SlotsPage(7, (), 3)]),
+        (ReadSelection(7, Selection(2, prefix="a")), [SelectedPage(7, (), 0, 4, 2)]),
+        (ReadSelection(7, Selection(2, stream="ann")), [SelectedPage(7, (), 0, 4, 2, 0, 3)]),
+        (ReadSelection(7, Selection(4, stream="ann")), [SelectedPage(7, (), 0, 4, 0, 0, 3)]),
+        (ReadSelection(7, Selection(0, stream="ann", is_backwards=True)), [SelectedPage(7, (), 0, 4, 3, 0, 3)]),
+        (ReadSelection(7, Selection(9, stream="ann", is_backwards=True)), [SelectedPage(7, (), 0, 4, 3, 0, 3)]),
+        (ReadSelection(7, Selection(0, limit=1)), []),
+        *((poll, []) for poll in POLLS),
+    ],
+)
+def test_a_starting_node_sends_one_placeholder_after_a_pause(leader, read, pages):
+    late = other_proposer()
+    learn(late, leader, 0, 1, 2)
+    assert [late.receive(each, "c") for each in (read, Expired(CONTINUE), Expired(CONTINUE))] == [[], pages, []]
+
+
+def test_a_starting_node_says_where_its_trimmed_log_starts(leader):
+    leader.receive(Propose((Trim(3, 1),)))
+    leader.restart(awaits_heartbeat=True)
+    assert [leader.receive(each, "c") for each in (ReadLog(7, 1), Expired(CONTINUE))] == [[], [LogStart(7, 3, 4)]]
 
 
 def test_a_starting_node_repeats_no_entry(leader):
@@ -231,13 +275,11 @@ def test_without_a_leader_a_retry_that_met_the_start_is_announced_later(leader):
     late = other_proposer()
     learn(late, leader, 0, 1, 2)
     late.receive(replace(published(RETRY), replies=("",)))
-    barrier = late.roles.role(ErasureBarrier)
-    assert (late.announced, barrier.read_delay_seconds()) == ([], 2)
+    assert late.announced == []
     late.context.time.milliseconds += 3000
     for _ in range(SWEEPS_PER_TIMEOUT):
         late.receive(Expired(SWEEP))
     assert "repeated" in repr(late.announced)
-    assert barrier.read_delay_seconds() == 0
 
 
 def test_a_new_leader_passes_on_the_erasure_that_it_has_yet_to_execute(leader):
