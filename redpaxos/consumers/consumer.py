@@ -79,7 +79,8 @@ class Consumer(Described):
 
         Every entry is handled at least once, and in order within its stream. Entries without a stream form the stream
         "". Workers join and stop without repeating an entry. A worker that dies, or is silent for `ttl`, repeats at
-        most 1,000, plus those of its running calls. It finishes only those calls, and joins again by itself.
+        most 1,000. Only with `concurrency` or `batch` are the entries of its running calls added to that limit. It
+        finishes only its running calls, and joins again by itself.
 
         - A missing consumer is created at `from_revision`, by default the oldest kept entry. Otherwise that argument is
           ignored.
