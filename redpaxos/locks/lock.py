@@ -45,7 +45,7 @@ class LockOptions(TypedDict, total=False):
     - `blocking_timeout`: redis-py's name for `wait`. `blocking=False` is `wait=0`.
     - `on_lost`: called without arguments when `lost` is set, on its own thread. In asyncio the event loop calls it. Its
       exceptions are logged. That includes SystemExit, which ends an event loop, but cannot end the program from another
-      thread.
+      thread. It is not called for a possible handoff; see `Lock.lost`.
     - `reentrant`: the caller that holds the lock may acquire it again, even through another reentrant Lock object of
       this client.
     - `confirm_release=False`: `release()` and the end of `with` wait for the cluster only if `lost` is set. An
@@ -191,8 +191,10 @@ class Lock(ClaimQueue, Described):
         event is set.
 
         After a plain acquire(), another thread or task may release this object on the holder's behalf. Such a *handoff*
-        is no loss. But if the holder is inside its `with`, or if the other caller's own acquire() has failed, the event
-        is set before the lock is free.
+        is no loss. But if the holder is inside its `with` or ExitStack, the event is set before the lock is free.
+
+        A release may or may not be a handoff if the other caller's own acquire() has failed, or if a wrapper has called
+        `__enter__`. It then sets the event, unless this object holds several permits, but does not call `on_lost`.
         """
         return self._losses.of(self._holding())
 
@@ -480,11 +482,15 @@ class Lock(ClaimQueue, Described):
         is_stray = failed is not None and failed.runner == caller.runner
         is_in_statement = chosen.block is not None and chosen.block() is not None
         # A wrapper may release through a helper that has its context. Among several permits, the choice is arbitrary.
-        is_meant = chosen not in inherited and not (self._IS_SHARED and len(owners) > 1)
-        is_in_wrapper = chosen.is_in_wrapper and is_meant
-        if (is_in_statement or is_in_wrapper or is_stray) and not chosen.is_set():
+        is_in_wrapper = chosen.is_in_wrapper and chosen not in inherited
+        is_arbitrary = self._IS_SHARED and len(owners) > 1
+        may_be_loss = (is_in_wrapper or is_stray) and not is_arbitrary
+        if (is_in_statement or may_be_loss) and not chosen.is_set():
             chosen.is_released_by_other = True
-            chosen.set()
+            if is_in_statement:
+                chosen.set()
+            else:
+                chosen.future.finish()  # The release may be intended, so `on_lost` is not called.
         return chosen
 
     def _failed_acquisition(self, caller: Caller) -> Holding | None:

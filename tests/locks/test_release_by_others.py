@@ -201,9 +201,8 @@ each_exclusive = pytest.mark.parametrize("make", EXCLUSIVE, ids=["lock", "semaph
 
 @each_exclusive
 @pytest.mark.parametrize("new_context", [Context, copy_context])
-def test_a_release_after_a_failed_acquire_is_a_loss_for_the_holder(client, make, new_context):
-    notified = threading.Event()
-    lock = make(client, on_lost=notified.set)
+def test_a_release_after_a_failed_acquire_is_a_loss_for_the_holder(client, make, callbacks, new_context):
+    lock = make(client, on_lost=print)
 
     def careless():
         assert not lock.acquire(blocking=False)
@@ -212,7 +211,7 @@ def test_a_release_after_a_failed_acquire_is_a_loss_for_the_holder(client, make,
     lock.acquire()
     elsewhere(new_context().run, careless)
     assert lock.lost.is_set()
-    assert notified.wait(60)
+    assert (lock.claims(), callbacks) == ([], [])
 
 
 def test_a_dispatcher_that_finds_no_free_permit_causes_no_loss_for_its_job(client):
