@@ -2,6 +2,7 @@
 
 import json
 from collections.abc import Callable
+from contextlib import suppress
 from datetime import timedelta
 from queue import Empty, SimpleQueue
 from typing import Any
@@ -30,8 +31,7 @@ class JsonChannels:
 
     def publish(self, proposal: Any) -> None:
         """Publish a proposal as JSON."""
-        payload = json.dumps(proposal, cls=AdvisingEncoder).encode()
-        self._transport.publish(self._channels.json_channel("propose"), payload)
+        self._transport.publish(self._channels.json_channel("propose"), _to_json(proposal).encode())
 
     def take(self, kind: str, timeout: float | timedelta, health: Callable[[], Health]) -> Any:
         """Return the next message of the channel `kind`, decoded. Raises TimeoutError with the cluster's health."""
@@ -55,3 +55,10 @@ class JsonChannels:
         if kind == "rejected":
             self._rejections.append(payload)
         self._unread[kind].put(payload)
+
+
+def _to_json(proposal: Any) -> str:
+    """Encode with json.dumps(), which a program may have extended. If that fails, raise the error with advice."""
+    with suppress(TypeError):
+        return json.dumps(proposal)
+    return AdvisingEncoder().encode(proposal)
