@@ -40,6 +40,7 @@ from redpaxos.paxos.requests.erasing import EraseHandler
 from redpaxos.paxos.requests.json_reads import NEXT_READ
 from redpaxos.paxos.requests.log_pages import CONTINUE
 from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, Append, Command, Erase, Part, Trim, Upgrade
 from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context
 from tests.paxos.requests.append_leader import Announcing, Leader, published
@@ -255,6 +256,15 @@ def test_a_starting_node_sends_one_placeholder_after_a_pause(leader, read, pages
     late = other_proposer()
     learn(late, leader, 0, 1, 2)
     assert [late.receive(each, "c") for each in (read, Expired(CONTINUE), Expired(CONTINUE))] == [[], pages, []]
+
+
+@pytest.mark.parametrize(("selection", "count"), [(Selection(5, prefix="a"), 1), (Selection(1, stream="ann"), 0)])
+def test_only_the_placeholder_of_a_stream_waits_until_the_node_has_reached_its_horizon(leader, selection, count):
+    late = other_proposer()
+    learn(late, leader, 0, 1, 2)
+    late.store.write([Horizon(LOG, 9, 5, 1)], sync=True)
+    assert late.receive(ReadSelection(7, selection), "c") == []
+    assert len(late.receive(Expired(CONTINUE))) == count
 
 
 def test_a_starting_node_says_where_its_trimmed_log_starts(leader):
