@@ -51,6 +51,7 @@ def logged(cluster: Redpaxos, *options: str) -> list[dict[str, object]]:
         ("1 2", "1 2"),
     ],
 )
+@pytest.mark.slow
 def test_a_value_is_sent_as_json_if_it_is_valid_and_otherwise_as_a_string(
     cluster: Redpaxos, argument: str, value: object
 ) -> None:

@@ -12,6 +12,7 @@ from tests.helpers.forks import Fork
 pytestmark = pytest.mark.server
 
 
+@pytest.mark.slow
 def test_set_get_by_prefix_list_and_delete(cluster):
     for key in ("shop/a", "shop/b", "shot"):
         assert cluster("kv", "set", key, "1").exit_code == 0
@@ -30,6 +31,7 @@ def test_a_synonym_reads_the_variables_of_its_command(cluster):
 @pytest.mark.parametrize(
     "before", [("job",), ("job", "--"), ("job", "--ttl", "5"), ("--ttl", "5", "job"), ("--", "job")]
 )
+@pytest.mark.slow
 def test_lock_runs_a_command_without_the_word_run(cluster, before):
     assert cluster("lock", *before, "sh", "-c", 'test "$REDPAXOS_LOCK" = job && exit 9').exit_code == 9
 

@@ -40,6 +40,7 @@ class Endless(io.RawIOBase):
 
 
 @pytest.mark.parametrize("command", ["kv put k -", "kv cas k - --revision 0", "kv txn -", "propose -", "decide name -"])
+@pytest.mark.slow
 def test_endless_input_is_refused_while_it_is_read(redpaxos, command):
     result = redpaxos(*command.split(), "--cluster", "c", input=io.BufferedReader(Endless(65 * MIB)))
     assert result.exit_code == 3

@@ -74,6 +74,7 @@ def test_entries_keep_their_streams_ids_and_batches(client, encoding):
 
 
 @pytest.mark.parametrize("step", [1, 2, 3])
+@pytest.mark.slow
 def test_an_import_resumes_after_any_line(client, step):
     for end in range(0, len(MIXED) - step + 1, step):
         assert counts(imported(MIXED[: end + step])) == (step, end)
@@ -135,6 +136,7 @@ def import_around_late_appends(client, monkeypatch, lines, end):
 
 
 @pytest.mark.parametrize("end", range(1, 10))
+@pytest.mark.slow
 def test_late_appends_of_a_run_with_a_longer_input_repeat_and_reorder_nothing(client, monkeypatch, end):
     monkeypatch.setattr("redpaxos.cli.entry_importer.MAX_VALUE_COUNT", 3)
     lines = [{"value": number, "stream": name} for number, name in enumerate("abaaaaaaba")]
@@ -173,6 +175,7 @@ def test_nothing_is_appended_once_imported_ids_have_expired(client, monkeypatch)
         ({"stream": "a"}, 2, "line 2", 0),
     ],
 )
+@pytest.mark.slow
 def test_a_bad_line_stops_the_import_until_it_is_corrected(client, line, code, message, kept_count):
     first = {"value": 1, "stream": "a", "id": "first"}
     result = imported([first, line, {"value": 3}])

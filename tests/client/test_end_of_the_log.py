@@ -282,6 +282,7 @@ VALUE_READS = {
 
 
 @pytest.mark.parametrize("read", VALUE_READS.values(), ids=VALUE_READS)
+@pytest.mark.slow
 def test_a_read_that_needs_a_quorum_takes_no_page_from_a_node_that_lacks_an_erasure(missed_erasure, read, monkeypatch):
     monkeypatch.setattr("redpaxos.rpc.selection_reader._PAGE_ENTRY_COUNT", 1)
     with missed_erasure.connect() as client:

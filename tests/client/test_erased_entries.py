@@ -107,6 +107,7 @@ def test_a_producer_resumes_after_erased_values(client):
         {"prefix": "a", "from_revision": 2},
     ],
 )
+@pytest.mark.slow
 def test_a_consumer_passes_whole_pages_of_erased_entries(client, options):
     ann = client.stream("ann")
     ann.append(*[0] * 1000)

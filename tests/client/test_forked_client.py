@@ -15,6 +15,7 @@ pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning
 
 
 @pytest.mark.parametrize("ask", ASK.values(), ids=ASK)
+@pytest.mark.slow
 def test_every_call_in_a_fork_is_refused_immediately(redpaxos_cluster: Client, ask: Callable[[Client], object]) -> None:
     assert in_a_fork(lambda: ask(redpaxos_cluster)) == REFUSED
 

@@ -57,6 +57,7 @@ class Limit:
         return self._trace
 
 
+@pytest.mark.slow
 def test_a_write_interrupted_at_any_line_does_not_block_later_ones(group: Group) -> None:
     interrupted_count = 0
     for line_number in range(1, 100):

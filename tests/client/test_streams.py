@@ -122,6 +122,7 @@ def test_an_id_is_refused_for_the_same_values_in_other_streams(client):
     assert client.end_revision() == 6
 
 
+@pytest.mark.slow
 def test_a_stream_is_read_in_either_direction_across_pages(client):
     stream = client.stream("long")
     for start in range(1, 2500, 500):
@@ -155,6 +156,7 @@ def test_a_read_that_needs_a_trimmed_version_yields_nothing(client):
     assert versions(ann.append(*"abcde", id="five")) == [1, 2, 3, 4, 5]
 
 
+@pytest.mark.slow
 def test_a_read_reflects_other_clients_although_its_node_lags(nodes, client):
     ann = client.stream("ann")
     reader = nodes.connect(timeout=60).stream("ann")
@@ -180,6 +182,7 @@ def test_without_a_quorum_a_read_warns_or_raises(nodes, client, caplog):
 
 
 @pytest.mark.parametrize("by_prefix", [False, True])
+@pytest.mark.slow
 def test_a_follower_gets_each_new_entry_through_a_failover_until_it_is_stopped(nodes, client, by_prefix):
     reader = nodes.connect(timeout=60)
     entries = reader.log(prefix="an", follow=True) if by_prefix else reader.stream("ann").read(follow=True)

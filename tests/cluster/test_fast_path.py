@@ -173,12 +173,14 @@ def test_puts_take_the_fast_path_over_two_servers_and_continue_when_one_dies(ser
     assert_fast_path(nodes, client, proposals)
 
 
+@pytest.mark.slow
 def test_puts_take_the_fast_path_with_signed_frames(nodes, redis_server):
     secret = b"s" * 32
     proposals = nodes.listen(open_transport(redis_server.url), secret=secret)
     assert_fast_path(nodes, nodes.start_all(redis=redis_server.url, secret=secret), proposals)
 
 
+@pytest.mark.slow
 def test_puts_take_the_fast_path_under_the_acl_of_release_4(server, nodes):
     prefix = f"&redpaxos:{{{nodes.name}.0}}:*:from:"
     proposals = nodes.listen(open_transport(server.url))
@@ -193,6 +195,7 @@ def test_puts_take_the_fast_path_under_the_acl_of_release_4(server, nodes):
     assert "redpaxos:" not in repr(server.cli("ACL", "LOG"))
 
 
+@pytest.mark.slow
 def test_puts_take_the_fast_path_without_patterns(nodes):
     with RedisServer(*NO_PATTERNS) as server:
         proposals = nodes.listen(open_transport(server.url))

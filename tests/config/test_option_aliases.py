@@ -106,6 +106,7 @@ def test_the_command_of_lock_run_gets_variables_that_every_release_reads(monkeyp
 
 @pytest.mark.server
 @pytest.mark.parametrize("command", ["status", "status --check --node n1", "health"])
+@pytest.mark.slow
 def test_json_output_has_both_names_of_the_health_field(cluster, command):
     (output,) = lines_of(cluster(*command.split(), "-o", "json", "--timeout", "20"))
     assert output["well"] is output["healthy"]

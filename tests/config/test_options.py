@@ -78,6 +78,7 @@ def test_an_invalid_size_is_explained(tmp_path, value, advice):
 
 
 @pytest.mark.server
+@pytest.mark.slow
 def test_a_ttl_with_units_reaches_the_store(cluster):
     assert cluster("kv", "put", "a", "1", "--ttl", "2h", env={"REDPAXOS_TIMEOUT": "1m"}).exit_code == 0
     assert cluster("kv", "txn", '{"then": [["put", "b", "1", {"ttl": "2h"}]]}').exit_code == 0
@@ -117,6 +118,7 @@ def test_the_users_file_is_read_as_editors_save_it(tmp_path, encoding, newline):
         ("KV_PUT_TLL", "KV_PUT_TTL"),
     ],
 )
+@pytest.mark.slow
 def test_a_misspelled_variable_gets_a_warning_without_its_value(redpaxos, typo, known):
     result = redpaxos("gateway", "hash", input="x", env={f"REDPAXOS_{typo}": "hunter2"})
     assert result.exit_code == 0

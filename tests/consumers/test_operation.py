@@ -18,6 +18,7 @@ from tests.consumers.workers import failing
 
 
 @pytest.mark.parametrize("settings", [{"retention_entries": 1}, {"retention_bytes": 1}, {"retention_days": 1e-6}])
+@pytest.mark.slow
 def test_retention_waits_for_a_parked_stream_and_the_overview_says_so(workers, client):
     workers.drain()
     for _ in range(3):
@@ -84,6 +85,7 @@ def test_a_backup_of_a_running_consumer_resumes(workers, nodes, client, tmp_path
 
 
 @pytest.mark.parametrize("thousands", [1, 10])
+@pytest.mark.slow
 def test_buffered_entries_and_stored_bytes_do_not_grow_with_the_streams(client, monkeypatch, thousands):
     fetch, buffered = Feed.fetch, []
     monkeypatch.setattr(Feed, "fetch", lambda feed, *rest: fetch(feed, *rest) or buffered.append(len(feed.entries)))

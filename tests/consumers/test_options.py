@@ -28,6 +28,7 @@ every_combination = pytest.mark.parametrize(
 
 
 @every_combination
+@pytest.mark.slow
 def test_failures_and_a_second_worker_lose_and_repeat_nothing(workers, options):
     failures_left = Counter({5: 1, 20: 4, 21: 1, 70: 4})
 
@@ -54,6 +55,7 @@ def test_failures_and_a_second_worker_lose_and_repeat_nothing(workers, options):
 
 
 @every_combination
+@pytest.mark.slow
 def test_fail_fast_raises_the_first_error_and_commits_the_finished_calls(workers, options):
     workers.append(10, 3)
     with pytest.raises(ValueError, match="declined"):
@@ -127,6 +129,7 @@ def test_a_failed_task_group_does_not_make_a_later_call_end_the_run(workers, tim
 
 @pytest.mark.parametrize("options", [{}, {"time_limit": 60}, {"concurrency": 2}], ids=str)
 @pytest.mark.parametrize("is_last_step", [False, True])
+@pytest.mark.slow
 def test_a_cancellation_ends_the_run_even_if_it_arrives_between_two_calls(
     workers, client, options, is_last_step, caplog
 ):

@@ -72,6 +72,7 @@ def test_an_exit_is_logged_if_it_ends_only_the_thread_of_a_worker(workers, caplo
         pytest.param("50x9 20x5", "0x15", False, id="restored to a shorter log"),
     ],
 )
+@pytest.mark.slow
 def test_an_alert_fires_when_an_entry_has_waited_for_ten_minutes(tmp_path, revisions, lag, is_late):
     metrics = {
         "log_last_revision{": revisions,

@@ -146,6 +146,7 @@ def test_an_option_sets_the_deadline_for_every_library(start_gateway, python, sl
         ["WATCH b", "SCAN 0", "GET b"],
     ],
 )
+@pytest.mark.slow
 def test_the_commands_behind_a_timeout_fail_although_the_cluster_has_recovered(gateway, python, slow, rest):
     client = connect(gateway)
     client("LOCK", "job", "me", 600_000)
@@ -194,6 +195,7 @@ def test_earlier_steps_and_stalls_count_against_the_deadline(gateway, slow, dela
 
 
 @pytest.mark.parametrize("library", [(), ("go-redis(,go1.24.0)", "9.14.0"), ("redis-rb", "6.0.0")])
+@pytest.mark.slow
 def test_a_pipeline_that_makes_steady_progress_may_outlast_the_deadline(gateway, slow, library):
     client = connect(gateway, *library)
     slow.later_delay = 0.3

@@ -113,6 +113,7 @@ def test_a_held_lock_stays_held_in_a_batch_with_failing_scripts(protocol):
 
 @pytest.mark.server
 @pytest.mark.parametrize("protocol", [2, 3])
+@pytest.mark.slow
 def test_a_pipeline_gets_one_reply_for_each_command(gateway, protocol):
     client = gateway.raw()
     client("HELLO", protocol)

@@ -127,6 +127,7 @@ def test_a_busy_key_does_not_fail_its_group(gateway, python, before_transaction)
     assert ask(gateway.raw(), "INCR a", "EXISTS hot", "INCR b") == [ONE] * 3
 
 
+@pytest.mark.slow
 def test_lock_commands_share_their_commits(gateway, python):
     client = gateway.raw()
     tokens = ask(client, *(f"LOCK job{n} me 600000" for n in range(100)))
@@ -138,6 +139,7 @@ def test_lock_commands_share_their_commits(gateway, python):
     assert list(python.kv.items()) == []
 
 
+@pytest.mark.slow
 def test_a_grouped_lock_that_loses_a_race_is_not_granted(gateway, other_gateway, python, before_transaction):
     contender = other_gateway.raw()
     before_transaction(lambda transaction: "late" in repr(transaction) and contender("LOCK", "a", "rival", 600_000))

@@ -150,6 +150,7 @@ def test_an_invalid_file_is_explained_without_its_passwords(tmp_path, text, prob
     assert "secret" not in str(raised.value).replace(str(tmp_path), "")
 
 
+@pytest.mark.slow
 def test_tls_with_a_certificate_that_changes(start_gateway, tmp_path, monkeypatch):
     monkeypatch.setattr(files, "LOOK_SECONDS", 0.01)
     for name in ("served", "next"):

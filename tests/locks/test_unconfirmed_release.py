@@ -27,6 +27,7 @@ def test_the_holder_continues_without_a_response_and_the_lock_is_freed_later(clu
     assert other.token > token
 
 
+@pytest.mark.slow
 def test_a_client_is_never_blocked_by_its_own_released_claim(cluster):
     tokens = []
     for ttl in (10, 10, 20) * 20:

@@ -350,6 +350,7 @@ def full(name: str, store: str, is_full: threading.Event) -> MakeStorage:
 @pytest.mark.parametrize(
     ("store", "passed"), [("log", "follows no leader"), ("acceptor", "takes over from the leader")]
 )
+@pytest.mark.slow
 def test_a_leader_whose_disk_is_full_is_replaced_before_any_timeout(
     cluster: Cluster, caplog: pytest.LogCaptureFixture, store: str, passed: str
 ) -> None:

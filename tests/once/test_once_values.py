@@ -250,6 +250,7 @@ RESULTS = [
 
 
 @pytest.mark.parametrize("is_annotated", [True, False])
+@pytest.mark.slow
 def test_the_first_caller_gets_the_value_itself_and_the_others_get_an_equal_one(client, is_annotated):
     for result, annotation in RESULTS:
         work = returning(client, result, annotation if is_annotated else Any)

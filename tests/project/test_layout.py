@@ -96,6 +96,7 @@ def complaints(tmp_path_factory: pytest.TempPathFactory) -> dict[str, str]:
     return {contract["id"]: said.get(contract["name"], "") for contract in PROJECT["tool"]["importlinter"]["contracts"]}
 
 
+@pytest.mark.slow
 def test_the_wheel_ships_one_package_whole_and_typed(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "hatchling", "build", "--target", "wheel", "--directory", str(tmp_path)]
     subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=True)
@@ -172,6 +173,7 @@ def _dense_lines(source: str) -> list[tuple[int, str]]:
     return [(node.lineno, how) for node in ast.walk(ast.parse(source)) if (how := _second_thought(node))]
 
 
+@pytest.mark.slow
 def test_the_product_has_one_thought_on_a_line() -> None:
     files = [file for package in PACKAGES for file in package.glob("*.py")]
     assert [(str(file.relative_to(ROOT)), *found) for file in files for found in _dense_lines(file.read_text())] == []

@@ -45,6 +45,7 @@ def test_every_other_folder_is_one_that_the_map_names():
     assert top_folders() - {path.stem for path in (ROOT / "redpaxos").iterdir()} == OTHER_FOLDERS
 
 
+@pytest.mark.slow
 def test_no_module_imports_a_test_module_or_a_conftest():
     imports = [
         f"{path.relative_to(ROOT)} imports {name}"

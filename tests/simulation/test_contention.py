@@ -34,6 +34,7 @@ def report_the_first_version(claim):
 
 
 @pytest.mark.parametrize(("method", "spoil"), [("_add", add_twice), ("_claim", report_the_first_version)])
+@pytest.mark.slow
 def test_the_model_finds_a_bug_that_all_replicas_share(monkeypatch, method, spoil):
     monkeypatch.setattr(KeyValue, method, spoil(vars(KeyValue)[method]))
     assert any("add(" in report for report in violations())

@@ -24,6 +24,7 @@ def test_the_graphs_of_three_nodes_over_two_servers(step):
 
 @pytest.mark.parametrize("step", SOME_OR_ALL)
 @pytest.mark.parametrize("has_leader", [False, True])
+@pytest.mark.slow
 def test_whichever_servers_each_node_reaches_the_log_progresses_as_far_as_the_links_allow(step, has_leader):
     for seed, unreached in list(enumerate(product([(), (0,), (1,), (0, 1)], repeat=3)))[::step]:
         run = GraphRun(3, seed, server_count=2)

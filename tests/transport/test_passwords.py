@@ -27,6 +27,7 @@ def login_in(file):
 @pytest.mark.parametrize("line_end", ["\n", "\r\n"], ids=ascii)
 @pytest.mark.parametrize("mark", ["", "\ufeff"])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le"])
+@pytest.mark.slow
 def test_a_login_is_the_same_in_every_encoding(file, encoding, mark, line_end, caplog):
     file.write_bytes(f"{mark}app{line_end}größe{line_end}  {line_end}".encode(encoding))
     assert login_in(file).get().words == (b"app", "größe".encode())
@@ -47,6 +48,7 @@ def test_a_login_in_broken_utf_16_is_refused_with_the_cause(file):
 
 @pytest.mark.parametrize("word", ["hush ", "hush\t", " hush", "hush\u00a0", "hush\u200b"], ids=ascii)
 @pytest.mark.parametrize("place", ["login file", "URL", "secret file", "secret"])
+@pytest.mark.slow
 def test_a_space_around_a_password_or_secret_stays_and_gets_one_warning(file, place, word, caplog):
     file.write_bytes(f"{word}\r\n".encode())
     escaped = "".join(f"%{byte:02x}" for byte in word.encode())

@@ -438,6 +438,7 @@ def test_thousands_of_groups_are_evicted_and_reloaded_without_losing_state() -> 
     ],
     ids=["a promise and a vote", "a vote that needed no roles"],
 )
+@pytest.mark.slow
 def test_large_decrees_are_not_all_kept_in_memory(received: list[tuple[str, Prepare | Accept]]) -> None:
     stage = Stage()
     for number in range(70):

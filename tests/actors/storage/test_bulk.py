@@ -9,6 +9,7 @@ from tests.actors.storage.samples import UPGRADE, check_all, contents, learned, 
 
 
 @pytest.mark.parametrize("count", [12, 133, 300])
+@pytest.mark.slow
 def test_many_slots_and_votes_are_stored_in_the_order_of_their_writes(open_store, count):
     slots = [learned(slot, slot + 1, f"id {slot}", value=bytes(slot * 40)) for slot in range(count)]
     writes = [

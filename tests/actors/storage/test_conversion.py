@@ -30,6 +30,7 @@ def left_by_a_kill(directory: Path, target: Path, kind: str) -> list[object]:
 
 
 @pytest.mark.parametrize("kinds", [*itertools.product(ON_DISK, repeat=3)], ids="-".join)
+@pytest.mark.slow
 def test_no_change_of_kind_loses_anything_even_after_a_kill(tmp_path: Path, kinds: tuple[str, ...]) -> None:
     ids = set()
     for opening, kind in enumerate(kinds):

@@ -117,6 +117,7 @@ class Log:
 
 
 @pytest.mark.parametrize("has_rowids", [True, False])
+@pytest.mark.slow
 def test_random_slots_are_read_back_before_and_after_an_upgrade(open_store, path, monkeypatch, has_rowids):
     if not has_rowids:
         monkeypatch.setattr(database, "_REWRITTEN_BYTES", 0)
@@ -156,6 +157,7 @@ def test_no_read_of_the_log_writes_to_the_database(path):
 
 
 @pytest.mark.parametrize("kind_of_slot", LARGE_SLOTS)
+@pytest.mark.slow
 def test_an_entry_costs_a_small_part_of_its_slot(open_store, path, monkeypatch, kind_of_slot):
     log = Log(open_store, path)
     log.write(*LARGE_SLOTS[kind_of_slot]())
@@ -227,6 +229,7 @@ def test_a_lost_piece_stops_the_store(open_store, path):
 
 @pytest.mark.parametrize("size", [10, 20_000, 50_000])
 @pytest.mark.parametrize("table", ["slot_runs", "revision"])
+@pytest.mark.slow
 def test_a_lost_row_never_hides_entries_from_a_prefix(open_store, path, table, size):
     log = Log(open_store, path)
     for name in ("s/1", "rare", "s/2"):

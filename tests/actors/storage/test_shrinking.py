@@ -33,6 +33,7 @@ def values_in(store):
     return [slot.value for slot in store.learned(LOG, 0, PAGE)]
 
 
+@pytest.mark.slow
 def test_a_file_shrinks_in_steps_with_little_extra_space_and_can_be_opened_after_each(open_store, path):
     store, values = trimmed(open_store, path)
     store.close()

@@ -55,6 +55,7 @@ def write_and_measure(store, records):
 @pytest.mark.parametrize(
     ("records_of", "freed_bytes"), [*map(values_of, (800, 2000, 12_000)), (runs, 1600), (ids, 800)]
 )
+@pytest.mark.slow
 def test_smaller_rows_free_their_pages(open_store, monkeypatch, records_of, freed_bytes, *, was_in_place, has_rowids):
     if not has_rowids:
         monkeypatch.setattr(database, "_REWRITTEN_BYTES", 0)

@@ -146,6 +146,7 @@ def test_a_file_that_is_not_a_backup_is_kept_even_if_it_appears_meanwhile(tmp_pa
 
 @pytest.mark.processes
 @pytest.mark.parametrize(("how", "left_count"), [(signal.SIGTERM, 0), (signal.SIGKILL, 1)])
+@pytest.mark.slow
 def test_a_partial_file_is_removed_by_the_interrupted_backup_or_the_next_one(tmp_path, how, left_count):
     """Starts a process."""
     command = [sys.executable, "-c", HELD_BACKUP, str(tmp_path / "held")]

@@ -191,6 +191,7 @@ def test_any_exception_text_can_be_sent_and_saved(error, text):
 
 
 @given(st.text(max_size=50) | st.text("\\'\":nxu0 \n"))
+@pytest.mark.slow
 def test_the_reason_is_one_printable_line_that_has_the_whole_text(text):
     raised = Raised.of(ValueError(text))
     assert raised.reason.decode().isprintable()

@@ -55,6 +55,7 @@ def test_the_script_judges_full_and_incremental_backups_separately(tmp_path, ful
         ({FULL: 2 * HOUR, JOB_CREATED: 0, JOB_SUCCEEDED: 26.5 * HOUR}, []),
     ],
 )
+@pytest.mark.slow
 def test_the_alerts_fire_for_an_old_or_unreported_backup(tmp_path, times, alerts):
     series = [{"series": name, "values": f"{seconds}x330"} for name, seconds in times.items()]
     firing = [{"labels": f'{{alertname="RedpaxosBackup{alert}"}}', "value": 1} for alert in alerts]

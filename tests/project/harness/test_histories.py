@@ -106,6 +106,7 @@ MUTANTS: dict[str, tuple[tuple[str, object], str]] = {
 
 
 @pytest.mark.parametrize("mutant", MUTANTS.values(), ids=MUTANTS)
+@pytest.mark.slow
 def test_a_wrong_result_is_detected(
     client: Client, history: Chronicle, monkeypatch: pytest.MonkeyPatch, mutant: tuple[tuple[str, object], str]
 ) -> None:

@@ -23,6 +23,7 @@ def test_all_subscriptions_come_back_when_the_server_is_killed_and_restarted_emp
     assert transport.stats().gaps == 2
 
 
+@pytest.mark.slow
 def test_many_subscriptions_come_back(server, connect):
     inbox, transport, publisher = Inbox(), connect(server.url), connect(server.url)
     for number in range(500):
