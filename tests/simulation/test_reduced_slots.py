@@ -70,3 +70,8 @@ def test_the_check_counts_a_truncation_that_survives_a_power_cut_during_its_writ
     assert result.violation is None, result.report()
     assert interrupted
     assert written["Purged"]
+
+
+def test_a_new_member_that_is_replaced_before_its_first_start_is_not_started_as_an_initial_member():
+    result, _ = run_checked(115600766)
+    assert result.violation is None, result.report()

@@ -299,8 +299,8 @@ class Nemesis:
         self._joined_names = (self._joined_names - {lost}) | {new_node.name}
         for node in leaving:
             node.crash()
-            # An absent node ignores the start below.
-            node.is_absent = not fault.amount
+            # An absent node ignores the start below. A new member that has never run must first learn its membership.
+            node.is_absent = not fault.amount or not node.incarnation
             self._later(fault.seconds + self._rng.random(), node.start)
         # The change is made even if the recovery phase has begun by then. It starts from the membership of a random
         # other member.
