@@ -6,7 +6,7 @@ BIN := $(VENV)/bin
 COMPOSE := docker compose -f docker/compose.yaml
 # The unit tests need no server and no node process.
 UNIT := tests/paxos tests/classes tests/rpc tests/support
-# These tests must cover every branch of paxos/ and redpaxos/classes/. They run in a separate process, because coverage slows tests down.
+# These tests must cover every branch of paxos/ and redpaxos/classes/.
 COVERING := $(UNIT) $(addprefix tests/verification/properties/test_,kv_claims.py kv_together.py decree_fast_path.py fast_path.py)
 # pytest would load our plugin, and with it paxos/errors.py, before coverage starts.
 COVERAGE := -p no:redpaxos.simulation.pytest_plugin --cov --cov-report=term-missing:skip-covered
@@ -27,7 +27,7 @@ READY_TO_TEST := $(VENV)/.ready-$(if $(TESTS)$(wildcard $(VENV)/.ready-dev),dev,
 OLDEST_TOOLS := cryptography hypothesis pytest-timeout pytest-xdist valkey
 
 .DEFAULT_GOAL := help
-.PHONY: help demo test slow check lint compatibility equipped oldest newest newest-python constraints site prove mutate bench bench-peers up replace down clean
+.PHONY: help demo test coverage slow check lint compatibility equipped oldest newest newest-python constraints site prove mutate bench bench-peers up replace down clean
 
 help: ## Show this list
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-13s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
@@ -35,21 +35,26 @@ help: ## Show this list
 demo: $(VENV)/.ready-user ## Run a three-node cluster, kill its leader and watch it recover
 	@$(BIN)/redpaxos demo
 
-# `make test TESTS=tests/paxos` runs a subset, including its slow tests, without the coverage check.
-# The workers are niced, or the one coverage process would finish up to a minute after them, while a core is idle.
+# `make test TESTS=tests/paxos` runs a subset, including its slow tests.
+# The covering tests have their own process, so that not every worker has to collect them.
+# A first run collects the others once in advance, or each worker would compile all modules.
 test: $(READY_TO_TEST) ## Run the fast tests (under 5 minutes); TESTS=tests/paxos runs a subset
 ifdef TESTS
 	@$(BIN)/python -m pytest $(TESTS)
 else
-	@$(BIN)/python -m pytest --quiet $(FAST) $(COVERAGE) $(COVERING) >$(VENV)/covering.txt 2>&1 & \
-		nice -n 4 $(BIN)/python -m pytest --quiet $(FAST) $(BY_FILE) $(COVERING:%=--ignore=%); \
+	@$(BIN)/python -m pytest --quiet $(FAST) $(COVERING) >$(VENV)/covering.txt 2>&1 & \
+		test -d .pytest_cache || $(BIN)/python -m pytest --collect-only -qq $(COVERING:%=--ignore=%) >/dev/null; \
+		$(BIN)/python -m pytest --quiet $(FAST) $(BY_FILE) $(COVERING:%=--ignore=%); \
 		others=$$?; wait $$!; covering=$$?; cat $(VENV)/covering.txt; exit $$((others | covering))
 endif
+
+coverage: $(READY_TO_TEST) ## Check that the fast tests cover every branch of the protocol and of replicated classes
+	@$(BIN)/python -m pytest --quiet $(FAST) $(COVERAGE) $(COVERING)
 
 slow: $(VENV)/.ready-dev ## Run the slow tests: simulations, packaging, upgrades, mutants and documentation examples
 	@$(BIN)/python -m pytest --quiet $(BY_FILE) -m 'slow and not prove'
 
-check: lint test slow compatibility oldest site ## Run lint, test, slow, compatibility, oldest and site before you submit a change
+check: lint test coverage slow compatibility oldest site ## Run lint, test, coverage, slow, compatibility, oldest and site before you submit a change
 
 lint: $(VENV)/.ready-dev ## Check formatting, lint rules, types and import layers
 	@$(BIN)/ruff format --check --quiet . || { echo "Not formatted: run $(BIN)/ruff format ."; exit 1; }
