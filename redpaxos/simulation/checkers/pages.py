@@ -129,7 +129,8 @@ class PageChecker:
         last = self._log.version_before(selection.stream, page.end_revision) if selection.stream else 0
         if selection.stream and not 0 < position <= last:
             position = last if selection.is_backwards else 0
-        if (page.next_position, page.last_version) == (position, last):
+        skips_nothing = page.next_position == position
+        if skips_nothing and page.last_version == last:
             return ""
         return f"a placeholder must continue at {position}, with the last version {last}"
 
