@@ -139,17 +139,17 @@ def test_a_survivor_saves_learned_or_voted_values_and_names_omitted_machines(red
 def test_verification_detects_a_decree_that_a_client_decided_meanwhile(start):
     """Starts a node as a process, and waits until its cluster has finalized its version."""
     _, client, run = start("meddled")
-    check = restore._restoration  # noqa: SLF001
+    check = restore.require_blank
 
     def decide_after_check(*arguments):
-        restoration = check(*arguments)
+        check(*arguments)
         # The backup lacks the first of these, so that one is harmless.
         client.decide("another", "other")
         client.decide("primary", "other")
-        return restoration
 
-    with patch.object(restore, "_restoration", decide_after_check):
+    with patch.object(restore, "require_blank", side_effect=decide_after_check) as patched:
         assert "differs from the backup at decree 'primary'" in said(run("restore", FORMAT_1))
+    patched.assert_called_once()
 
 
 def test_keys_written_with_a_ttl_expire(start):
