@@ -21,12 +21,13 @@ from collections.abc import Callable
 from contextlib import suppress
 from contextvars import ContextVar
 from functools import partial
+from weakref import ref
 
 from msgspec.structs import replace
 
 from redpaxos.errors import LockLostError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Branch, Condition, Expiring, Get, Item, Put, Transaction
-from redpaxos.locks.callers import Caller
+from redpaxos.locks.callers import Block, Caller
 from redpaxos.locks.claims import Line, guard_for, read
 from redpaxos.locks.event import Event
 from redpaxos.locks.requests import PLACE_LOST, ClaimRequests, operation
@@ -67,7 +68,7 @@ class Holding(Event):
     claim: Item | None = None  # Set once the claim is acquired.
     is_over = False  # Whether the claim was released. The client's thread sets it too, before the removal.
     is_in_block = False  # Whether a `with` holds the claim, in which case it is released at process exit at the latest.
-    block: Callable[[], object] | None = None  # A weak reference, which is alive until the `with` or ExitStack ends.
+    block: ref[Block] | None = None  # Alive until the `with` or ExitStack ends.
     is_in_wrapper = False  # Whether the `with` is that of a wrapper or subclass, and has yet to reach `__exit__`.
     is_released_by_other = False  # Whether another caller has set the event by releasing the claim.
     runner: object = None  # The thread or task that has tried to acquire.

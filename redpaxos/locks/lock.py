@@ -191,10 +191,12 @@ class Lock(ClaimQueue, Described):
         event is set.
 
         After a plain acquire(), another thread or task may release this object on the holder's behalf. Such a *handoff*
-        is no loss. But if the holder is inside its `with` or ExitStack, the event is set before the lock is free.
+        is no loss. But if the holder is inside its `with`, the event is set before the lock is free.
 
-        A release may or may not be a handoff if the other caller's own acquire() has failed, or if a wrapper has called
-        `__enter__`. It then sets the event, unless this object holds several permits, but does not call `on_lost`.
+        A release may or may not be a handoff if the other caller's own acquire() has failed, or if the holder has
+        entered the lock through a wrapper or an ExitStack. The release then sets the event, unless this object holds
+        several permits, but does not call `on_lost`. A caller with the holder's context may release for a wrapper or an
+        ExitStack without a loss.
         """
         return self._losses.of(self._holding())
 
@@ -480,9 +482,12 @@ class Lock(ClaimQueue, Described):
             return mine  # If other calls have taken every candidate, an owner joins the release of its own permit.
         # A job also inherits the failure of its dispatcher, which may have found no permit for another job.
         is_stray = failed is not None and failed.runner == caller.runner
-        is_in_statement = chosen.block is not None and chosen.block() is not None
+        block = None if chosen.block is None else chosen.block()
+        is_in_statement = block is not None and block.watch is not None
+        # An ExitStack counts as a wrapper, because its owner may have handed off the lock just before pop_all().
+        is_wrapped = chosen.is_in_wrapper or block is not None
         # A wrapper may release through a helper that has its context. Among several permits, the choice is arbitrary.
-        is_in_wrapper = chosen.is_in_wrapper and chosen not in inherited
+        is_in_wrapper = is_wrapped and chosen not in inherited
         is_arbitrary = self._IS_SHARED and len(owners) > 1
         may_be_loss = (is_in_wrapper or is_stray) and not is_arbitrary
         if (is_in_statement or may_be_loss) and not chosen.is_set():

@@ -2,6 +2,10 @@
 
 import threading
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from contextvars import Context, copy_context
+
+import pytest
 
 QUIET_SECONDS = 0.1
 
@@ -42,4 +46,16 @@ def test_a_wrapper_may_end_its_with_by_a_release_on_another_thread(redpaxos_clus
 
     with ThreadPoolExecutor(1) as pool, Wrapper():
         assert lock.holds()
+    assert not called.wait(QUIET_SECONDS)
+
+
+@pytest.mark.parametrize(("new_context", "is_lost"), [(Context, True), (copy_context, False)])
+def test_a_job_may_release_a_lock_before_its_dispatcher_empties_an_exit_stack(redpaxos_cluster, new_context, is_lost):
+    called = threading.Event()
+    lock = redpaxos_cluster.lock("report", on_lost=called.set)
+    with ThreadPoolExecutor(1) as pool, ExitStack() as stack:
+        lost = stack.enter_context(lock).lost
+        pool.submit(new_context().run, lock.release).result()
+        stack.pop_all()
+    assert lost.is_set() == is_lost
     assert not called.wait(QUIET_SECONDS)
