@@ -97,7 +97,7 @@ class _Wipe:
 
     def hold_stores(self, forgotten: tuple[str, ...], *, skip_absent: bool) -> None:
         """Hold all running stores, and fail now if the wipe cannot succeed."""
-        replies = self._call_roll(forgotten)
+        replies = self._call_roll()
         self._members = members_in(replies)
         if kept := set(forgotten) & (self._members | {store.node for store in replies}):
             raise RejectedError(
@@ -120,14 +120,17 @@ class _Wipe:
         if reason := why_no_quorum(self._replies) or why_too_few_copies(self._replies):
             raise _incomplete(reason)
 
-    def _call_roll(self, forgotten: tuple[str, ...]) -> Replies:
-        """Return the replies of the running stores, once no other wipe holds any of them."""
+    def _call_roll(self) -> Replies:
+        """Return the replies of the running stores, once no other wipe holds any of them.
+
+        A node that is to be forgotten gets the full time to reply too, because it may be running.
+        """
         until = time.monotonic() + _ROLL_CALL_SECONDS
         awaited = "the nodes"
         while True:
             self._poll("hold", awaited)
             replies = self._heard.replies
-            absent = absent_nodes(replies).difference(forgotten)
+            absent = absent_nodes(replies)
             if any(reply.stage == "busy" for reply in replies.values()):
                 awaited = "another wipe"
                 self._back_off()
@@ -154,6 +157,7 @@ class _Wipe:
         return max(reply.end_slot for store, reply in self._replies.items() if store.name == "log")
 
     def _commit_slot(self) -> None:
+        self._check_deadline("the leader")
         try:
             self._thread.run(send_erasure, self._thread.engine, (), self._request_seconds)
         except OutcomeUnknownError as error:
@@ -231,8 +235,7 @@ class _Wipe:
 
     def _poll(self, step: WipeStep, awaited: str, rebuilder: str = "", awaited_stores: Collection[Store] = ()) -> None:
         """Send one request, and fail if the wipe cannot continue. `awaited` describes what it is waiting for."""
-        if time.monotonic() >= self._deadline:
-            raise _incomplete(f"after {self._timeout:g} s, it is still waiting for {awaited}")
+        self._check_deadline(awaited)
         arguments = step, self._end_slot, rebuilder, self._forgotten, awaited_stores
         self._heard = self._thread.run(self._polls.poll, *arguments)
         for store, reply in self._replies.items():
@@ -244,6 +247,10 @@ class _Wipe:
         self._check_stores()
         if self._heard.poll % _REPORTED_POLLS == 0 and awaited_stores is not self._stores:
             self._report(f"waiting for {awaited}")
+
+    def _check_deadline(self, awaited: str) -> None:
+        if time.monotonic() >= self._deadline:
+            raise _incomplete(f"after {self._timeout:g} s, it is still waiting for {awaited}")
 
     def _check_stores(self) -> None:
         for store, reply in self._replies.items():

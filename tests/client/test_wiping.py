@@ -21,6 +21,7 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.records import Voted
 from redpaxos.paxos.values import Command
+from redpaxos.rpc.wipe_polls import WipePolls
 from redpaxos.testing import LocalCluster
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.cluster import MEMBERS, eventually
@@ -138,6 +139,19 @@ def test_a_vote_beyond_the_log_and_a_damaged_row_lose_the_value_too(nodes):
     assert (nodes.wipe(), nodes.holding()) == (list(MEMBERS), [])
 
 
+def test_a_running_learner_that_replies_late_is_not_forgotten(nodes, monkeypatch):
+    nodes.begin("n1", "l1")
+    receive = WipePolls._receive  # noqa: SLF001
+
+    def lose_first_replies(polls, node, reply):
+        if node != "l1" or reply.poll > 2:
+            receive(polls, node, reply)
+
+    monkeypatch.setattr(WipePolls, "_receive", lose_first_replies)
+    with pytest.raises(RejectedError, match="cannot forget l1:"):
+        nodes.wipe(forget=["l1"])
+
+
 def test_an_absent_learner_is_named_after_all_others_have_restarted_until_it_is_forgotten(nodes):
     nodes.begin("n1", "l1")
     with pytest.raises(RejectedError, match="cannot forget l1, n1"):
@@ -214,6 +228,8 @@ def test_each_obstacle_is_named_and_the_next_wipe_succeeds(nodes, monkeypatch):
             patch.setattr(f"redpaxos.actors.storage.{target}", value)
             with pytest.raises(NotDoneError, match=problem):
                 nodes.wipe()
-    with pytest.raises(NotDoneError, match=r"after 0.1 s, it is still waiting"):
-        nodes.wipe(timeout=0.1)
+    with monkeypatch.context() as patch:
+        patch.delattr("redpaxos.client.wiping.send_erasure")  # No write may begin after the timeout.
+        with pytest.raises(NotDoneError, match=r"after 0.1 s, it is still waiting"):
+            nodes.wipe(timeout=0.1)
     assert (nodes.wipe(), nodes.holding()) == (["l1", "n1"], [])
