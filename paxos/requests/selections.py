@@ -60,7 +60,7 @@ class PageReader:
         """Return the page. `number` is the number of the request."""
         return self._read_stream(number) if self._selection.stream else self._read_log(number)
 
-    def placeholder(self, number: int) -> SelectedPage | None:
+    def interim_page(self, number: int) -> SelectedPage | None:
         """Return a page that continues at the requested position, or None if the request is for the oldest entry.
 
         The page does not say what is trimmed, because a client would compare that with the entries that it lacks.

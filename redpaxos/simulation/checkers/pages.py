@@ -65,7 +65,7 @@ class PageChecker:
         if selection is None:
             return
         if not page.first_revision:
-            self._report(who, selection, self._wrong_placeholder(selection, page))
+            self._report(who, selection, self._wrong_interim_page(selection, page))
             return
         problem = self._wrong_bounds(page) or self._wrong_versions(selection.stream, page)
         self._report(who, selection, problem or self._wrong_content(selection, page))
@@ -121,10 +121,10 @@ class PageChecker:
 
     # ---- the entries -------------------------------------------------------------------------------------------------
 
-    def _wrong_placeholder(self, selection: Selection, page: SelectedPage) -> str:
+    def _wrong_interim_page(self, selection: Selection, page: SelectedPage) -> str:
         """Check that a starting node's empty page makes its client skip nothing."""
         if page.entries or page.is_trimmed or page.end_revision > len(self._log.entries) + 1:
-            return "a placeholder has entries, is refused, or ends beyond the log"
+            return "an interim page has entries, is refused, or ends beyond the log"
         position = selection.position
         last = self._log.version_before(selection.stream, page.end_revision) if selection.stream else 0
         if selection.stream and not 0 < position <= last:
@@ -132,7 +132,7 @@ class PageChecker:
         skips_nothing = page.next_position == position
         if skips_nothing and page.last_version == last:
             return ""
-        return f"a placeholder must continue at {position}, with the last version {last}"
+        return f"an interim page must continue at {position}, with the last version {last}"
 
     def _wrong_content(self, selection: Selection, page: SelectedPage) -> str:
         first = page.first_version if selection.stream else page.first_revision

@@ -252,14 +252,14 @@ def test_a_starting_node_delays_reads_until_a_heartbeat_or_for_two_seconds(leade
         *((poll, []) for poll in POLLS),
     ],
 )
-def test_a_starting_node_sends_one_placeholder_after_a_pause(leader, read, pages):
+def test_a_starting_node_sends_one_interim_page_after_a_pause(leader, read, pages):
     late = other_proposer()
     learn(late, leader, 0, 1, 2)
     assert [late.receive(each, "c") for each in (read, Expired(CONTINUE), Expired(CONTINUE))] == [[], pages, []]
 
 
 @pytest.mark.parametrize(("selection", "count"), [(Selection(5, prefix="a"), 1), (Selection(1, stream="ann"), 0)])
-def test_only_the_placeholder_of_a_stream_waits_until_the_node_has_reached_its_horizon(leader, selection, count):
+def test_only_the_interim_page_of_a_stream_waits_until_the_node_has_reached_its_horizon(leader, selection, count):
     late = other_proposer()
     learn(late, leader, 0, 1, 2)
     late.store.write([Horizon(LOG, 9, 5, 1)], sync=True)
