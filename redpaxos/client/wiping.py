@@ -7,6 +7,7 @@ The client directs the wipe, and each actor takes the steps for its own store (a
 3. All stores *clean* their rows: they truncate those slots, and rewrite the ones that remain. From then on, neither a
    repair nor a catch-up can bring a value back.
 4. One store at a time *rebuilds* its files, each after all others have shown that they are running and caught up.
+5. The client checks that no other store has appeared meanwhile.
 
 No step is unsafe if the client ends, and the next wipe simply begins again.
 
@@ -56,7 +57,8 @@ def wipe(
     try:
         steps.hold_stores(forgotten, skip_absent=skip_absent)
         steps.extend_log()
-        return steps.rebuild_stores()
+        steps.rebuild_stores()
+        return steps.wiped_nodes(skip_absent=skip_absent)
     finally:
         with suppress(RedpaxosError):
             thread.post(polls.release)
@@ -81,6 +83,7 @@ class _Wipe:
         self._report = report
         self._heard = Heard(0, 0.0, {}, {})
         self._forgotten: tuple[str, ...] = ()
+        self._skipped: set[str] = set()
         self._end_slot = 0
         self._members: set[str] = set()
         # The stores that take part, and those that are done.
@@ -108,17 +111,21 @@ class _Wipe:
         if absent and not skip_absent:
             remedy = "remove a member" if absent <= self._members else "forget a learner or proposer"
             raise _incomplete(
-                f"{_listed(absent)} did not reply, and would keep the values; start each node, skip absent nodes, or "
-                f"{remedy} whose disk is gone"
+                f"{_listed(absent)} did not reply, and would keep the values; start each node, let it finish the "
+                f"rebuild of an interrupted wipe, skip absent nodes, or {remedy} whose disk is gone"
             )
-        if absent:
-            self._report(f"skipping {_listed(absent)}, whose files keep the values")
+        self._skip(absent)
         self._stores = sorted(store for store in replies if store.node not in absent)
         if not self._stores:
             raise _incomplete("no node replied")
         self._check_stores()
         if reason := why_no_quorum(self._replies) or why_too_few_copies(self._replies):
             raise _incomplete(reason)
+
+    def _skip(self, nodes: set[str]) -> None:
+        if nodes:
+            self._report(f"skipping {_listed(nodes)}, whose files keep the values")
+        self._skipped |= nodes
 
     def _call_roll(self) -> Replies:
         """Return the replies of the running stores, once no other wipe holds any of them.
@@ -163,10 +170,9 @@ class _Wipe:
         except OutcomeUnknownError as error:
             raise _incomplete("the cluster commits no writes; redpaxos status shows why") from error
 
-    def rebuild_stores(self) -> list[str]:
-        """Clean all stores, and rebuild one after another. Return their nodes."""
-        nodes = sorted({store.node for store in self._stores})
-        self._report(f"removing the values from the rows of {_listed(nodes)}")
+    def rebuild_stores(self) -> None:
+        """Clean all stores, and rebuild one after another."""
+        self._report(f"removing the values from the rows of {_listed(store.node for store in self._stores)}")
         self._await_stores()
         leader = self._leader()
         # Acceptors have the fewest votes now. The leader comes last, so that the leadership moves only once.
@@ -174,7 +180,17 @@ class _Wipe:
         while store := next((each for each in order if each not in self._rebuilt), None):
             self._rebuild(store)
             self._await_stores()
-        return nodes
+
+    def wiped_nodes(self, *, skip_absent: bool) -> list[str]:
+        """Return the nodes all of whose stores took part. A store that has appeared since may have copied a value."""
+        on_disk = {store for store, reply in self._heard.replies.items() if not reply.is_in_memory}
+        late = {store.node for store in on_disk.difference(self._stores)}
+        late |= absent_nodes(self._replies).difference(self._forgotten)
+        late -= self._skipped
+        if late and not skip_absent:
+            raise _incomplete(f"{_listed(late)} joined after the wipe had begun, and may keep the values")
+        self._skip(late)
+        return sorted({store.node for store in self._stores} - late)
 
     def _rebuild(self, store: Store) -> None:
         """Request a rebuild once, and wait until the store has finished it, or has shown that it missed the request."""

@@ -152,6 +152,49 @@ def test_a_running_learner_that_replies_late_is_not_forgotten(nodes, monkeypatch
         nodes.wipe(forget=["l1"])
 
 
+def before_cleaning(action):
+    """Return a progress function that calls `action` once, after the roll call and before the rows are cleaned."""
+    return lambda line: line.startswith("removing") and action()
+
+
+@pytest.mark.parametrize("stays", [True, False])
+def test_a_learner_that_joins_during_a_wipe_is_named(nodes, stays):
+    def join():
+        nodes.start("l1")
+        list(nodes.client.log(2, node="l1", needs_quorum=True))
+        if not stays:
+            nodes.stop("l1")
+
+    nodes.begin("n1")
+    with pytest.raises(NotDoneError, match="l1 joined after the wipe had begun"):
+        nodes.wipe(progress=before_cleaning(join))
+    if not stays:
+        nodes.start("l1")
+    assert (nodes.wipe(), nodes.holding()) == (["l1", "n1"], [])
+
+
+def test_a_node_that_gains_a_store_during_a_wipe_is_not_listed_as_wiped(nodes, monkeypatch):
+    def add_learner():
+        nodes.stop("a1")
+        monkeypatch.setitem(ROLES, "a", ("acceptor", "learner"))
+        nodes.start("a1")
+
+    nodes.begin("a1", "n1", "n2")
+    assert nodes.wipe(skip_absent=True, progress=before_cleaning(add_learner)) == ["n1", "n2"]
+    assert (nodes.wipe(), nodes.holding()) == (["a1", "n1", "n2"], [])
+
+
+def test_a_forgotten_learner_that_returns_during_the_wipe_is_named_and_remembered(nodes):
+    nodes.begin("n1", "l1")
+    nodes.stop("l1")
+    with pytest.raises(NotDoneError, match="l1 joined"):
+        nodes.wipe(forget=["l1"], progress=before_cleaning(partial(nodes.start, "l1")))
+    list(nodes.client.log(2, node="l1", needs_quorum=True))
+    nodes.stop("l1")
+    with pytest.raises(NotDoneError, match="l1 did not reply"):
+        nodes.wipe()
+
+
 def test_an_absent_learner_is_named_after_all_others_have_restarted_until_it_is_forgotten(nodes):
     nodes.begin("n1", "l1")
     with pytest.raises(RejectedError, match="cannot forget l1, n1"):

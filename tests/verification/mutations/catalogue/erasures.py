@@ -293,4 +293,12 @@ MUTANTS = (
         _GONE,
         f"{_WIPING}::test_an_absent_learner_is_named_after_all_others_have_restarted_until_it_is_forgotten",
     ),
+    Mutant(
+        "a wipe overlooks a node that joins after its roll call",
+        "_Wipe.wiped_nodes",
+        "late and (not skip_absent)",
+        "False",
+        _GONE,
+        f"{_WIPING}::test_a_learner_that_joins_during_a_wipe_is_named",
+    ),
 )
