@@ -185,7 +185,7 @@ class _Wipe:
         """Return the nodes all of whose stores took part. A store that has appeared since may have copied a value."""
         on_disk = {store for store, reply in self._heard.replies.items() if not reply.is_in_memory}
         late = {store.node for store in on_disk.difference(self._stores)}
-        late |= absent_nodes(self._replies).difference(self._forgotten)
+        late |= absent_nodes(self._replies)
         late -= self._skipped
         if late and not skip_absent:
             raise _incomplete(f"{_listed(late)} joined after the wipe had begun, and may keep the values")
@@ -254,6 +254,9 @@ class _Wipe:
         self._check_deadline(awaited)
         arguments = step, self._end_slot, rebuilder, self._forgotten, awaited_stores
         self._heard = self._thread.run(self._polls.poll, *arguments)
+        # Each node is forgotten only once, so that the stores list it again if it returns.
+        listed = {node for reply in self._replies.values() for node in reply.non_members}
+        self._forgotten = tuple(node for node in self._forgotten if node in listed)
         for store, reply in self._replies.items():
             if reply.is_rebuilt:
                 self._rebuilt.add(store)

@@ -184,17 +184,17 @@ def test_a_node_that_gains_a_store_during_a_wipe_is_not_listed_as_wiped(nodes, m
     assert (nodes.wipe(), nodes.holding()) == (["a1", "n1", "n2"], [])
 
 
-def test_a_forgotten_learner_that_returns_during_the_wipe_is_named_and_remembered(nodes):
+def test_a_forgotten_learner_that_returns_during_the_wipe_is_named_and_remembered(nodes, monkeypatch):
     def come_back():
         nodes.start("l1")
         list(nodes.client.log(2, node="l1", needs_quorum=True))
+        nodes.stop("l1")
 
+    monkeypatch.setattr("redpaxos.rpc.wipe_polls.POLL_SECONDS", 3.0)  # Lets slow stores confirm before l1 returns.
     nodes.begin("n1", "l1")
     nodes.stop("l1")
     with pytest.raises(NotDoneError, match="l1 joined"):
         nodes.wipe(forget=["l1"], progress=before_cleaning(come_back))
-    list(nodes.client.log(2, node="l1", needs_quorum=True))
-    nodes.stop("l1")
     with pytest.raises(NotDoneError, match="l1 did not reply"):
         nodes.wipe()
 
