@@ -35,7 +35,7 @@ from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.releases import ERASE_RELEASE
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
 from redpaxos.paxos.requests.backlog import SWEEPS_PER_TIMEOUT
-from redpaxos.paxos.requests.commands import SWEEP
+from redpaxos.paxos.requests.commands import SWEEP, CommandHandler
 from redpaxos.paxos.requests.erasing import EraseHandler
 from redpaxos.paxos.requests.json_reads import NEXT_READ
 from redpaxos.paxos.requests.log_pages import CONTINUE
@@ -290,6 +290,32 @@ def test_without_a_leader_a_retry_that_met_the_start_is_announced_later(leader):
     for _ in range(SWEEPS_PER_TIMEOUT):
         late.receive(Expired(SWEEP))
     assert "repeated" in repr(late.announced)
+
+
+@pytest.mark.parametrize("leader_name", ["", "p2"])
+@pytest.mark.parametrize(("later_slots", "answer"), [((3,), "whose value is erased"), ((), "kept")])
+def test_a_starting_node_defers_the_retries_whose_slot_it_executes(leader, leader_name, later_slots, answer):
+    late = other_proposer()
+    late.roles.role(CommandHandler).leader = leader_name
+    learn(late, leader, 0, 1)
+    late.receive(replace(published(RETRY, RETRY), replies=("first", "second")))
+    learn(late, leader, 2)
+    assert late.announced == []
+    learn(late, leader, *later_slots)
+    late.context.time.milliseconds += 3000
+    for _ in range(SWEEPS_PER_TIMEOUT + 1):
+        late.receive(Expired(SWEEP))
+    assert [answer in repr(dict(late.announced)[name]) for name in ("reply:first", "reply:second")] == [True, True]
+
+
+def test_a_retry_that_expires_at_a_starting_leader_gets_no_value(leader):
+    late = other_proposer()
+    late.roles.role(CommandHandler).leader = "p2"
+    learn(late, leader, 0, 1, 2)
+    late.receive(published(RETRY))
+    for _ in range(SWEEPS_PER_TIMEOUT):
+        late.receive(Expired(SWEEP))
+    assert {text["reason"].partition(":")[0] for _, text in late.announced} == {"unknown"}
 
 
 def test_a_new_leader_passes_on_the_erasure_that_it_has_yet_to_execute(leader):

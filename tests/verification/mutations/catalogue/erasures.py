@@ -158,6 +158,14 @@ MUTANTS = (
         f"{_ERASING}::test_an_erased_id_stays_used",
     ),
     Mutant(
+        "a starting replica answers a retry while it catches up",
+        "ErasureBarrier.is_doubtful",
+        "self.is_starting()",
+        "False",
+        _HIDDEN,
+        f"{_ERASING}::test_a_starting_node_defers_the_retries_whose_slot_it_executes",
+    ),
+    Mutant(
         "a replica ignores the erasure in a heartbeat",
         "ErasureBarrier.handle",
         "max(self.required_end, message.erased_end)",
