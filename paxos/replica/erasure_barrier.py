@@ -59,7 +59,9 @@ class ErasureBarrier:
                 self._deadline_milliseconds = self._time.milliseconds + _WAIT_MILLISECONDS
             case Heartbeat():
                 self._heartbeat_at_milliseconds = self._time.milliseconds
-                if not message.is_recovering:
+                # Without state, the replica does not even know the erasures in its own log, which may be newer.
+                is_outdated = self._replica.is_without_state and message.chosen_through < self._replica.next_slot
+                if not message.is_recovering and not is_outdated:
                     self._deadline_milliseconds = None
                     # A later leader knows better: the recovered erasure may never be chosen.
                     self._recovered_end = 0 if message.ballot > self._ballot else self._recovered_end

@@ -6,6 +6,7 @@ from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.messages.local import Expired, StartCampaign
 from redpaxos.paxos.messages.wire import Decided, Heartbeat, Prepare, Promise, Vote
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
+from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.backlog import SWEEPS_PER_TIMEOUT
 from redpaxos.paxos.requests.commands import SWEEP
 from redpaxos.paxos.slots.batch import encode_batch
@@ -53,3 +54,15 @@ def test_a_starting_node_does_not_repeat_an_entry_that_it_learns_without_a_leade
     for _ in range(SWEEPS_PER_TIMEOUT + 1):
         node.receive(Expired(SWEEP))
     assert {text["reason"].partition(":")[0] for _, text in node.announced} == {"unknown"}
+
+
+def test_a_replica_without_state_waits_for_a_heartbeat_that_covers_its_own_log():
+    node = Announcing()
+    node.receive(Decided(FORMER, 0, ENTRY), "p2")
+    node.restart(awaits_heartbeat=True)
+    node.roles.role(Replica).is_without_state = True
+    barrier = node.roles.role(ErasureBarrier)
+    node.receive(Heartbeat(FORMER, 0), "p2")
+    assert barrier.is_closed()
+    node.receive(Heartbeat(FORMER, 1), "p2")
+    assert not barrier.is_closed()

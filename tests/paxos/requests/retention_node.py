@@ -53,7 +53,7 @@ class Node:
         self.replica = self.roles.role(Replica)
         self.receive(Begin())
         if not awaits_heartbeat:
-            self.roles.role(ErasureBarrier).handle("p1", Heartbeat(FIRST, 0))
+            self.roles.role(ErasureBarrier).handle("p1", Heartbeat(FIRST, self.replica.next_slot))
 
     def receive(self, message, source="p1"):
         """Deliver a message, run the purge, and return all resulting messages."""

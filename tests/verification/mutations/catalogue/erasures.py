@@ -166,6 +166,15 @@ MUTANTS = (
         f"{_ERASING}::test_a_starting_node_defers_the_retries_whose_slot_it_executes",
     ),
     Mutant(
+        "a replica without state trusts a heartbeat that is older than its log",
+        "ErasureBarrier.handle",
+        "not is_outdated",
+        "True",
+        _HIDDEN,
+        "tests/paxos/replica/test_erasure_barrier.py"
+        "::test_a_replica_without_state_waits_for_a_heartbeat_that_covers_its_own_log",
+    ),
+    Mutant(
         "a replica ignores the erasure in a heartbeat",
         "ErasureBarrier.handle",
         "max(self.required_end, message.erased_end)",
