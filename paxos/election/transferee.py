@@ -1,7 +1,7 @@
 """Leadership transfer, the transferee's side: the node that is to lead next.
 
 The leader asks whether the transferee is ready. The transferee confirms once it has caught up with the leader and has
-heard from a quorum of acceptors. So a node that cannot lead is never asked to take over, and causes no delay. On
+heard from a quorum of acceptors. So a transfer never picks a node that cannot lead, or waits for its campaign. On
 `TakeOver` it campaigns immediately, without a pre-vote. A node with a higher priority than the leader offers to take
 over after it has kept up for a while. A node with priority 0 never leads. See
 docs/internals/protocol.md#leadership-transfer.

@@ -35,7 +35,10 @@ class Ready(Struct, frozen=True, array_like=True, tag=41, gc=False):
 
 
 class TakeOver(Struct, frozen=True, array_like=True, tag=42, gc=False):
-    """The leader, with nothing left in flight, instructs the transferee to campaign immediately."""
+    """The leader, with nothing left in flight, instructs the transferee to campaign immediately.
+
+    A leader with a damaged row also sends it, without a transfer (paxos/scrub/damaged_leader.py).
+    """
 
     ballot: Ballot
 

@@ -10,5 +10,6 @@ repair          replaces a damaged row with another store's copy, or stops the n
 copies          sends this store's copy of a row to a store whose own copy is damaged
 chosen_mark     records in an acceptor's store which votes may be repaired
 descriptions    names the revisions or the decree that a damaged row holds
+damaged_leader  lets another node lead if it waits too long for the leader's damaged row
 damaged_replay  reports a row that a starting replica could not replay
 """

@@ -68,13 +68,13 @@ class Repair:
         """
         attempt = self._attempt
         self._attempt = None
-        if attempt is not None and self._is_damaged(attempt.damage):
+        if attempt is not None and is_damaged(attempt.damage, self._store_reader):
             self._count_failure(attempt)
         timeout = _continue_after(self._context.settings.retry_seconds * _TIMEOUT_FACTOR)
         if self._context.releases.cluster < STORE_CHECK_RELEASE:
             return timeout
         damage = next(iter(self.damaged))
-        if not self._is_damaged(damage):
+        if not is_damaged(damage, self._store_reader):
             # The last attempt's record is written, or the row was truncated.
             del self.damaged[damage]
             return sending_local(DamageRepaired(damage)) + (_continue_after(0.0) if self.damaged else NOTHING)
@@ -190,17 +190,7 @@ class Repair:
         The next step of the repair verifies that the row is no longer damaged.
         """
         attempt.has_copy = True
-        return Effects(persist=records if self._is_damaged(attempt.damage) else ()) + _continue_after(0.0)
-
-    def _is_damaged(self, damage: Damage) -> bool:
-        try:
-            if damage.kind == "vote":
-                self._store_reader.votes(damage.group, damage.slot, damage.slot, limit_bytes=0)
-            else:
-                self._store_reader.learned(damage.group, damage.slot, limit_bytes=0)
-        except DamagedValueError as error:
-            return error.damage == damage
-        return False
+        return Effects(persist=records if is_damaged(attempt.damage, self._store_reader) else ()) + _continue_after(0.0)
 
     def _count_failure(self, attempt: _Attempt) -> None:
         """Move the row to the end of the queue, and stop the node after too many failed attempts."""
@@ -228,6 +218,18 @@ class Repair:
             stores |= {f"{name}/acceptor" for name in members}
         own_kind = "acceptor" if attempt.damage.kind == "vote" else "log"
         return stores - {f"{self._context.node}/{own_kind}"}
+
+
+def is_damaged(damage: Damage, store_reader: StoreReader) -> bool:
+    """Return whether the row is still damaged."""
+    try:
+        if damage.kind == "vote":
+            store_reader.votes(damage.group, damage.slot, damage.slot, limit_bytes=0)
+        else:
+            store_reader.learned(damage.group, damage.slot, limit_bytes=0)
+    except DamagedValueError as error:
+        return error.damage == damage
+    return False
 
 
 def _may_be_purged(copy: LearnedCopy, row: LearnedRow) -> bool:

@@ -47,6 +47,7 @@ from redpaxos.paxos.requests.stream_listing import StreamLister
 from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.scrub.chosen_mark import ChosenMark
+from redpaxos.paxos.scrub.damaged_leader import DamagedLeader
 from redpaxos.paxos.scrub.snapshot_check import SnapshotCheck
 from redpaxos.paxos.storage.records import RoundUsed
 from tests.helpers.node_context import FIRST, context, empty_store
@@ -210,6 +211,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         EraseHandler,
         Transferee,
         LeadershipTransfer,
+        DamagedLeader,
         ConsistencyCheck,
     ]
     assert kinds(assemble_proposer(context(), LOG, empty_store())) == [*learning, *leading]

@@ -41,6 +41,13 @@ def test_only_erased_values_go():
     pytest.fail(f"no run had {EVENTS - fired.keys()}")
 
 
+@pytest.mark.parametrize("seed", [7310961, 8420809], ids=["votes at two ballots", "a damaged vote"])
+def test_the_others_recover_a_damaged_row_that_only_the_leader_has_learned(seed):
+    result = run(seed)
+    assert result.violation is None, result.report()
+    assert result.fired[ROW_REPAIRED]
+
+
 class _CutOffAcceptor(ErasureSimulation):
     """A run with only one wipe, during which an acceptor does not hear that it may delete its votes."""
 

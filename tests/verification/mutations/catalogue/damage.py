@@ -54,7 +54,7 @@ MUTANTS = (
     Mutant(
         "a repair writes nothing",
         "Repair._replace",
-        "self._is_damaged(attempt.damage)",
+        "is_damaged(attempt.damage, self._store_reader)",
         "False",
         "a damaged copy of a chosen value is repaired",
         ROWS + "[running]",
