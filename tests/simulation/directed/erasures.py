@@ -238,6 +238,29 @@ def undeleted_votes(run, client):
     run.wipe(client)
 
 
+@_seeded()
+def returning_learner(run, client):
+    """A learner that a wipe has just forgotten returns briefly, and keeps its rows."""
+    learner = run.nodes["l1"]
+
+    def come_back(line):
+        if line.startswith("removing"):
+            learner.start()
+            client.end_revision(node="l1", needs_quorum=True)
+            learner.stop()
+
+    run.append(client, 3)
+    run.erase(client, 2)
+    run.sleep(0.3)
+    learner.stop()
+    checker = WipeChecker(run.invariants, run.log.chosen_through, run.log.first_revision)
+    with suppress(NotDoneError):
+        client.wipe(forget=["l1"], progress=come_back, timeout=30)
+        checker.check(list(run.nodes.values()))
+    learner.start()
+    run.wipe(client)
+
+
 # With a second proposer, the wipe would cause a failover, which turns the votes into new entries.
 @_seeded(tuple(node for node in SEPARATE_ROLES if node.name != "p2"), batch_bytes=1, quorum_first=False)
 def votes_beyond_the_log(run, client):

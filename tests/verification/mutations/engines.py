@@ -86,6 +86,7 @@ DIRECTED = _by_name(
     _directed(erasures.poll_behind_a_trim, (_PAGES,)),
     _directed(erasures.poll_behind_an_erasure, (_PAGES,)),
     _directed(erasures.repairs_between_wipes, (*_WIPES, "paxos.scrub.")),
+    _directed(erasures.returning_learner, ("client.wiping",)),
     _directed(erasures.stale_reads, (_PAGES, "rpc.log_reader", "rpc.selection_reader")),
     _directed(erasures.undeleted_votes, _WIPES),
     _directed(erasures.unfinalized_upgrade, ("paxos.replica.purge",)),
