@@ -121,7 +121,8 @@ def test_only_locks_that_are_asked_about_are_watched_and_by_no_further_thread(cl
     assert not any(lock.lost.is_set() for lock in locks * 2)
     assert locks[0].holds()
     assert len(watched) == 20
-    assert set(threading.enumerate()) <= before
+    # The node runs in this process, and its monitor may open its one client at any time.
+    assert [thread.name for thread in set(threading.enumerate()) - before] in ([], ["redpaxos-client"])
 
 
 def test_a_callback_that_exits_is_logged_and_the_client_continues(hub, caplog):
