@@ -33,7 +33,7 @@ class Executes(Protocol):
 class Machine(Protocol):
     """A state machine, of which every replica has a copy.
 
-    docs/state-machines.md has a complete example. The core is `execute`::
+    examples/votes.py is a complete example. The core is `execute`::
 
         class Sum:
             total = 0

@@ -28,12 +28,11 @@ def module_of(block):
 def test_the_python_of_every_page_passes_mypy(tmp_path):
     """One call checks all blocks. Each is a module, in which its lines have the numbers that they have on the page."""
     programs = [block for page in PAGES for block in blocks(page) if block.language == "python"]
-    # The page on upgrading extends a class that another page shows.
-    (votes,) = [block for block in programs if "class Votes:" in block.text]
+    shutil.copy(ROOT / "examples/votes.py", tmp_path)  # The page on upgrading extends its class.
     for block in programs:
         if block.argument == EXCERPT:
             continue
-        head = OPTIONS + (f"from {module_of(votes)} import Votes\n" if "(Votes):" in block.text else "")
+        head = OPTIONS + ("from votes import Votes\n" if "(Votes):" in block.text else "")
         padding = "\n" * (block.line - head.count("\n"))
         (tmp_path / f"{module_of(block)}.py").write_text(head + padding + block.text, encoding="utf-8")
     shutil.copy(ROOT / "tests/project/manual/typed_actors.py", tmp_path)

@@ -12,7 +12,7 @@ from redpaxos.admin.health import Health
 from redpaxos.testing import LocalCluster
 from tests.helpers.inbox import wait_until
 from tests.helpers.servers import freeze
-from tests.project.examples.programs import NODE, running
+from tests.project.examples.programs import EXAMPLES, NODE, running
 from tests.project.recipe_safety.schedules import every_schedule
 from tests.project.recipe_safety.sources import block_with, with_pauses
 
@@ -20,9 +20,11 @@ pytestmark = pytest.mark.slow
 
 
 def recipe(name, pause=lambda: None, without=""):
-    """Return a class or function of the manual, which pauses before each request. `without` is text to remove."""
-    heading = f"class {name}:" if name[0].isupper() else f"def {name}("
-    source = block_with("log.md", heading).partition("with redpaxos.connect")[0]
+    """Return a class of the manual or the examples, which pauses before each request. `without` is text to remove."""
+    if name == "Writer":
+        source = (EXAMPLES / "single_writer.py").read_text(encoding="utf-8").partition("if __name__")[0]
+    else:
+        source = block_with("log.md", f"class {name}:").partition("with redpaxos.connect")[0]
     assert without in source
     names = {"pause": pause}
     exec(with_pauses(source.replace(without, "")), names)
