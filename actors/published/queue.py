@@ -138,11 +138,15 @@ class JsonQueue:
         self._stale_count -= stale_count
         return taken, stale_count
 
-    def take_reads(self) -> tuple[list[bytes], int]:
-        """Return the oldest reads, and how many were dropped since the last call."""
+    def take_oldest(self, count: int) -> list[bytes]:
+        """Return at most `count` proposals for a starting node."""
+        return self._take(min(count, _FOLLOWER_CYCLE_COUNT), _FOLLOWER_CYCLE_BYTES)
+
+    def take_reads(self, count: int = _READ_CYCLE_COUNT) -> tuple[list[bytes], int]:
+        """Return at most `count` of the oldest reads, and how many were dropped since the last call."""
         dropped_count = self._dropped_read_count - self._reported_read_count
         self._reported_read_count += dropped_count
-        taken = [self.reads.popleft() for _ in range(min(len(self.reads), _READ_CYCLE_COUNT))]
+        taken = [self.reads.popleft() for _ in range(min(len(self.reads), count, _READ_CYCLE_COUNT))]
         self._taken_read_bytes += sum(map(len, taken)) + _REQUEST_BYTES * len(taken)
         return taken, dropped_count
 

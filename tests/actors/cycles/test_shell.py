@@ -301,6 +301,8 @@ def test_a_proposal_that_is_far_too_long_is_not_parsed(monkeypatch: pytest.Monke
     stage = Stage(ProposerCycle)
     stage.put_frame(CHANNELS.json_channel("propose"), b'{"value": [' + b"[]," * 5_000_000 + b"1]}")
     stage.drain()
+    stage.milliseconds += 3000  # Until then, the starting proposer leaves the proposal queued.
+    stage.drain()
     assert (stage.refused, parsed) == ({"value": 1}, [])
 
 

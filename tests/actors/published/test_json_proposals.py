@@ -7,7 +7,7 @@ import pytest
 from redpaxos.actors.cycles.proposer import ProposerCycle
 from redpaxos.actors.published.queue import JsonQueue
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.wire import Accept, FindLeader, Heartbeat, LeaderInfo
+from redpaxos.paxos.messages.wire import Accept, FindLeader, LeaderInfo
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.slots.batch import decode_batch
 from tests.actors.leading_stage import leading
@@ -134,18 +134,3 @@ def test_one_cycle_takes_only_a_few_long_lists_of_tiny_values(term, most_count) 
     queue.put_many([b'{"values":[%b1]}' % (b"1," * 999)] * 500)
     taken, _ = queue.take_proposals(term, 1000)
     assert 0 < len(taken) <= most_count
-
-
-@pytest.mark.parametrize(
-    ("chosen_end", "refused"), [(100, []), (0, ["a"]), (None, ["a"])], ids=["running", "new", "without a leader"]
-)
-def test_a_node_that_does_not_know_the_cluster_version_rejects_nothing_in_a_running_cluster(chosen_end, refused):
-    stage = Stage(ProposerCycle)
-    stage.put_frame(CHANNELS.json_channel("propose"), b'{"value": 1, "id": "a", "stream": "s"}')
-    stage.drain()
-    assert rejected(stage) == []
-    if chosen_end is not None:
-        stage.play("n2", Heartbeat(Ballot(1, "n2"), chosen_end), target="everyone")
-    stage.milliseconds += round(1000 * Settings().request_timeout_seconds)
-    stage.actor.run()
-    assert [each["id"] for each in rejected(stage)] == refused

@@ -278,34 +278,19 @@ def test_a_starting_node_repeats_no_entry(leader):
     learn(late, leader, 0, 1, 2)
     late.receive(published(RETRY))
     outcomes = [each for each in late.receive(SubmitAppend(BATCH, 1, 1), "c") if isinstance(each, Outcome)]
-    assert (late.announced, [each.kind for each in outcomes]) == ([], [OutcomeKind.UNKNOWN])
-
-
-def test_without_a_leader_a_retry_that_met_the_start_is_announced_later(leader):
-    late = other_proposer()
-    learn(late, leader, 0, 1, 2)
-    late.receive(replace(published(RETRY), replies=("",)))
-    assert late.announced == []
-    late.context.time.milliseconds += 3000
-    for _ in range(SWEEPS_PER_TIMEOUT):
-        late.receive(Expired(SWEEP))
-    assert "repeated" in repr(late.announced)
+    assert [each.kind for each in outcomes] == [OutcomeKind.UNKNOWN]
+    assert {text["reason"].partition(":")[0] for _, text in late.announced} == {"unknown"}
 
 
 @pytest.mark.parametrize("leader_name", ["", "p2"])
-@pytest.mark.parametrize(("later_slots", "answer"), [((3,), "whose value is erased"), ((), "kept")])
-def test_a_starting_node_defers_the_retries_whose_slot_it_executes(leader, leader_name, later_slots, answer):
+def test_a_starting_node_sends_no_value_to_the_retries_whose_slot_it_executes(leader, leader_name):
     late = other_proposer()
     late.roles.role(CommandHandler).leader = leader_name
     learn(late, leader, 0, 1)
     late.receive(replace(published(RETRY, RETRY), replies=("first", "second")))
     learn(late, leader, 2)
-    assert late.announced == []
-    learn(late, leader, *later_slots)
-    late.context.time.milliseconds += 3000
-    for _ in range(SWEEPS_PER_TIMEOUT + 1):
-        late.receive(Expired(SWEEP))
-    assert [answer in repr(dict(late.announced)[name]) for name in ("reply:first", "reply:second")] == [True, True]
+    assert {channel for channel, _ in late.announced} == {"rejected", "reply:first", "reply:second"}
+    assert {text["reason"].partition(":")[0] for _, text in late.announced} == {"unknown"}
 
 
 def test_a_retry_that_expires_at_a_starting_leader_gets_no_value(leader):

@@ -1,0 +1,43 @@
+"""A starting proposer leaves published requests queued until it knows the cluster version and the erasures.
+
+Without the version, the proposer would reject fields that the cluster accepts. Without the erasures, it cannot answer a
+retry. Each request waits at most for the request timeout, so that it is answered even without a quorum.
+"""
+
+from collections import deque
+from itertools import repeat, takewhile
+
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.releases import FIRST_RELEASE
+from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
+from redpaxos.paxos.requests.commands import CommandHandler
+
+
+def is_starting(context: NodeContext, commands: CommandHandler, barrier: ErasureBarrier) -> bool:
+    """Return whether the proposer has yet to learn the cluster version or the erasures."""
+    if barrier.is_starting():
+        return True
+    if context.releases.cluster > FIRST_RELEASE:
+        return False
+    # A new cluster decides its version before its first slot. Only the leader knows whether that is still possible.
+    return context.cluster_id.is_awaited if commands.leader == context.node else commands.is_log_empty()
+
+
+class Deadlines:
+    """When each request of a queue stops waiting for the start, oldest first."""
+
+    def __init__(self, context: NodeContext) -> None:
+        self._time = context.time
+        self._timeout_milliseconds = 1000 * context.settings.request_timeout_seconds
+        self.pending: deque[float] = deque()
+
+    def count_due(self, queued_count: int) -> int:
+        """Give each new request of the queue a deadline, and return how many requests have reached theirs."""
+        now = self._time.milliseconds
+        self.pending.extend(repeat(now + self._timeout_milliseconds, queued_count - len(self.pending)))
+        return len(list(takewhile(lambda deadline: deadline <= now, self.pending)))
+
+    def remove(self, count: int) -> None:
+        """Remove the deadlines of this many requests, which have left the queue."""
+        for _ in range(min(count, len(self.pending))):
+            self.pending.popleft()

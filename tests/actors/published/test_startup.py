@@ -1,0 +1,107 @@
+"""A starting proposer leaves published requests queued, and answers each of them within the request timeout."""
+
+import json
+
+import pytest
+
+from redpaxos.actors.cycles.proposer import ProposerCycle
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.messages.wire import NO_QUORUM, Decided, Heartbeat
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.paxos.values import Command
+from redpaxos.textbook import Acceptor, Learner, Proposer
+from tests.actors.stage import CHANNELS, Stage
+
+OTHER = Ballot(1, "n2")
+
+
+def publish(stage, **request):
+    stage.put_frame(CHANNELS.json_channel("propose"), json.dumps(request).encode())
+    stage.drain()
+
+
+def wait(stage, milliseconds):
+    stage.milliseconds += milliseconds
+    stage.drain()
+
+
+def answers(stage, name="rejected"):
+    published = [what for act, what in stage.journal if act == "publish"]
+    return [json.loads(payload) for channel, payload in published if channel == CHANNELS.json_channel(name)]
+
+
+@pytest.mark.parametrize(
+    ("request_fields", "reason"),
+    [
+        ({"value": 1}, f"unknown: {NO_QUORUM}"),
+        ({"value": 1, "stream": "s"}, "unknown: "),
+        ({"read": 1, "reply": "me"}, "unknown: "),
+        ({"valu": 1}, "not a proposal: unknown key"),
+        ({"value": "x" * 2000}, "the value has 2002 bytes"),
+    ],
+)
+def test_without_a_quorum_each_request_is_answered_at_its_own_timeout(request_fields, reason):
+    stage = Stage(ProposerCycle, settings=Settings(value_bytes=2000))
+    publish(stage, id="early", **request_fields)
+    wait(stage, 2999)
+    publish(stage, id="late", **request_fields)
+    assert answers(stage) == []
+    wait(stage, 1)
+    assert [each["id"] for each in answers(stage)] == ["early"]
+    wait(stage, 2999)
+    assert [each["id"] for each in answers(stage)] == ["early", "late"]
+    assert all(each["reason"].startswith(reason) for each in answers(stage))
+
+
+def test_a_queued_request_starts_a_timer():
+    stage = Stage(ProposerCycle)
+    stage.timers.waiting.clear()
+    publish(stage, value=1)
+    assert [seconds < 1 for seconds, _ in stage.timers.waiting] == [True]
+
+
+@pytest.mark.parametrize("chosen_end", [0, 100], ids=["new", "running"])
+def test_a_follower_keeps_the_proposals_that_waited_and_leaves_the_reads_to_the_leader(chosen_end):
+    stage = Stage(ProposerCycle)
+    publish(stage, value=1, id="a", stream="s")
+    publish(stage, read=1, reply="me")
+    stage.play("n2", Heartbeat(OTHER, 0), target="everyone")
+    stage.wiring.context.releases.cluster = RELEASE
+    stage.play("n2", Heartbeat(OTHER, chosen_end), target="everyone")
+    assert answers(stage) + answers(stage, "reply:me") == []
+    assert stage.actor.report()["queued_proposals"] == 1
+
+
+def test_without_a_leader_a_retry_is_repeated_once_the_wait_for_erasures_is_over():
+    stage = Stage(ProposerCycle)
+    publish(stage, value=1, id="a")
+    stage.play("n2", Decided(OTHER, 0, encode_batch(OTHER, (Command("a", b"1"),))), target="learners")
+    assert answers(stage) + answers(stage, "chosen") == []
+    wait(stage, 2000)
+    assert [each["repeated"] for each in answers(stage, "chosen")] == [True]
+
+
+def test_a_proposal_without_an_id_that_was_chosen_during_the_wait_is_not_kept():
+    stage = Stage(ProposerCycle)
+    publish(stage, value=1)
+    stage.play("n2", Decided(OTHER, 0, encode_batch(OTHER, (Command("", b"1"),))), target="learners")
+    stage.play("n2", Heartbeat(OTHER, 1, is_recovering=True), target="everyone")
+    wait(stage, 60_000)
+    report = stage.actor.report()
+    assert (report["queued_proposals"], report["waiting"]) == (0, 0)
+
+
+@pytest.mark.parametrize("proposer_count", [1, 2])
+def test_new_actors_choose_their_first_proposals_in_order(redpaxos_network, proposer_count):
+    network = redpaxos_network
+    acceptors = [Acceptor.start(network, n, [1, 2, 3]) for n in (1, 2, 3)]
+    for number in range(proposer_count):
+        Proposer.start(network, number + 1, acceptors)
+    network.publish({"id": "a", "value": 1, "reply": "shop"})
+    network.publish({"id": "b", "value": 2, "stream": "order/1", "if_version": 0})
+    network.publish({"id": "c", "values": [3], "decree": None})
+    network.publish({"id": "d", "value": 4})
+    Learner.start(network, 1, acceptors)
+    assert [network.chosen()["value"] for _ in range(4)] == [1, 2, 3, 4]

@@ -1,0 +1,33 @@
+"""A proposal that has waited for its node's start is not decided twice."""
+
+import pytest
+
+from redpaxos.paxos.ballot import END_SLOT, Ballot
+from redpaxos.paxos.messages.local import StartCampaign
+from redpaxos.paxos.messages.wire import Accept, Heartbeat, Prepare, Promise, Vote
+from redpaxos.paxos.requests.commands import CommandHandler
+from redpaxos.paxos.slots.batch import encode_batch
+from tests.paxos.requests.append_leader import Announcing, published
+
+FORMER = Ballot(1, "p2")
+
+
+@pytest.mark.parametrize("text", [{"value": 1}, {"id": "refused", "value": 1, "if_last_revision": 5}])
+def test_a_new_leader_does_not_propose_again_what_it_has_recovered(text):
+    proposals = published(text)
+    node = Announcing()
+    node.roles.role(CommandHandler).expects_delayed_proposals = True
+    prepare = next(each for each in node.receive(StartCampaign(FORMER)) if isinstance(each, Prepare))
+    vote = Vote(0, FORMER, encode_batch(FORMER, proposals.commands))
+    for acceptor in ("a1", "a2"):
+        node.receive(Promise(prepare.ballot, 0, END_SLOT, (vote,)), acceptor)
+    node.context.time.milliseconds += 60_000
+    assert Accept not in map(type, node.receive(proposals))
+    assert node.announced[-1][1]["reason"] == "unknown: another leader may have decided this request already"
+
+
+def test_a_heartbeat_shows_that_the_log_is_not_empty():
+    commands = Announcing().roles.role(CommandHandler)
+    assert commands.is_log_empty()
+    commands.handle("p2", Heartbeat(FORMER, 1))
+    assert not commands.is_log_empty()
