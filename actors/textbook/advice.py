@@ -1,5 +1,6 @@
 """Give the remedy for a member's failure in terms of start(), because a node's errors name command-line options."""
 
+import threading
 from typing import assert_never
 
 from redpaxos.paxos.errors import Diagnosis, Option, Remedy
@@ -19,6 +20,9 @@ _NAME_THE_CLUSTER = (
     "A network without that argument gets a new name each time"
 )
 
+USES_FLAGS = threading.Event()
+"""Set in a process of `redpaxos actor run`, whose user passes options on the command line instead of to start()."""
+
 
 def advise(error: BaseException, role: str) -> None:
     """Give a node's error the advice for a member with this role. The error changes, so that logs show it too."""
@@ -32,7 +36,7 @@ def explanation(name: str, role: str, failure: BaseException, *, has_directory: 
     if _diagnosis_of(failure):  # The cause includes its own remedy.
         return cause
     if has_directory:
-        return f"{cause}. Fix the cause, and start the actor again with the same data_dir"
+        return f"{cause}. Fix the cause, and start the actor again with the same {_for_member(Option.DATA_DIR, role)}"
     if role == "acceptor":
         return f"{cause}. Its votes were in memory, and only an acceptor with a data_dir can start again"
     return f"{cause}. Fix the cause, and start the actor under a new name; only one with a data_dir can keep its name"
@@ -46,11 +50,20 @@ def _for_member(part: str, role: str) -> str:
     match part:
         case Diagnosis():
             return "".join(_for_member(each, role) for each in part.parts)
+        case Remedy() | Option() if USES_FLAGS.is_set():
+            return _with_flags(part, role)
         case Remedy():
             return _advice(part, is_acceptor=role == "acceptor")
         case Option():
             return "`acceptors`" if part is Option.MEMBERS else part.name.lower()
     return part
+
+
+def _with_flags(part: Remedy | Option, role: str) -> str:
+    """Return a node's own advice, unless that is to replace a member and the actor is no acceptor."""
+    if isinstance(part, Option) or part is Remedy.MATCH_CLUSTER or role == "acceptor":
+        return part
+    return _advice(part, is_acceptor=False).replace("data_dir", Option.DATA_DIR)
 
 
 def _advice(remedy: Remedy, *, is_acceptor: bool) -> str:

@@ -23,12 +23,12 @@ _PAUSE_SECONDS = 0.05
 _EXIT_SECONDS = 0.5
 
 
-def write_in_background() -> None:
+def write_in_background(streams: tuple[str, ...] = ("stdout", "stderr")) -> None:
     """Write the output of this process in the background from now on.
 
     Streams without a file descriptor, as in tests, are left unchanged.
     """
-    for name in ("stdout", "stderr"):
+    for name in streams:
         stream = getattr(sys, name)
         try:
             stream.flush()

@@ -25,7 +25,7 @@ _ALIASES = tuple(alias.upper() for alias, name in ALIASES.items() if name.upper(
 _OTHERS = ("LOCK", "LOCK_TOKEN", "WATCHDOG_FILE", "LOGIN_SERVER", "REDIS_IMAGE", "PIP_SECRET")
 # The form of a variable for one command's option, such as KV_PUT_TTL. Only the command line knows which of them exist.
 _COMMAND_OPTION = re.compile(
-    r"(?:(?:CONSUMER|DECREE|GATEWAY|KV|LEAD|LOCK|LOG|MEMBER|NODE|ONCE|PORT|QUOTA|SIM)_[A-Z]+"
+    r"(?:(?:ACTOR|CONSUMER|DECREE|GATEWAY|KV|LEAD|LOCK|LOG|MEMBER|NODE|ONCE|PORT|QUOTA|SIM)_[A-Z]+"
     r"|BACKUP|DECIDE|DEMO|DOCTOR|ELECT|HEALTH|PROPOSE|REPORT|RESTORE|STATUS|TRACE)_\w+"
 )
 # Kubernetes sets these in every pod, for each service in its namespace.

@@ -1,5 +1,6 @@
 """The commands, one module per command group, and the options shared by client commands.
 
+actor     runs one Pykka actor
 node      runs a node
 gateway/  runs a gateway for Redis clients, and hashes their passwords
 propose   `propose` and `decide`

@@ -1,0 +1,88 @@
+"""`redpaxos actor run`: run one Pykka actor in the foreground, until a signal stops it or it fails."""
+
+import io
+import sys
+from typing import Any
+
+import click
+
+from redpaxos.cli import foreground
+from redpaxos.cli.commands.node import gathered_options, node_options
+from redpaxos.cli.exit_codes import ExitCode
+from redpaxos.cli.options import Cluster, Seconds
+from redpaxos.cli.output_thread import write_in_background
+from redpaxos.cli.repeated import CheckedCommand
+
+_ROLES = ("acceptor", "proposer", "learner")
+
+
+def _class_path(context: click.Context, parameter: click.Parameter, kind: str) -> str:
+    """Return KIND in the form MODULE:CLASS."""
+    if context.resilient_parsing:
+        return kind
+    if kind in _ROLES:
+        return f"redpaxos.textbook:{kind.title()}"
+    module, _, attribute = kind.partition(":")
+    if not (module and attribute):
+        raise click.BadParameter(f"{kind!r} is not {', '.join(_ROLES)} or MODULE:CLASS, such as shop:Orders")
+    if "/" in module or module.endswith(".py"):
+        raise click.BadParameter(f"{module!r} is a path; name the module instead, as in shop:Orders for shop.py")
+    return kind
+
+
+@click.group()
+def actor() -> None:
+    """Run one Pykka actor: a proposer, acceptor or learner, or your subclass."""
+
+
+@actor.command(cls=CheckedCommand)
+@click.argument("kind", callback=_class_path, shell_complete=click.Choice(_ROLES).shell_complete)
+@node_options(roles_help="Roles that KIND may have. The actor plays only the role of its KIND.")
+@click.option(
+    "--stop-timeout",
+    type=Seconds(),
+    default=5.0,
+    show_default=True,
+    help="How long to wait at shutdown for the actors to finish their messages and hooks.",
+)
+def run(
+    *,
+    kind: str,
+    node_name: str,
+    stop_timeout: float,
+    log_format: str,
+    log_level: str,
+    cluster: Cluster,
+    as_json: bool,
+    **options: Any,
+) -> int:
+    """Run the actor NAME until SIGTERM or Ctrl-C.
+
+    KIND is acceptor, proposer, learner, or MODULE:CLASS for your subclass of one of them. The module may be on the
+    Python path or in the current directory. The constructor gets the network, the name and the acceptors.
+
+    \b
+    Example, five actors using Redis at localhost:6379:
+      export REDPAXOS_CLUSTER=demo REDPAXOS_MEMBERS=a1,a2,a3
+      for name in a1 a2 a3; do redpaxos actor run acceptor $name & done
+      redpaxos actor run proposer p1 &
+      redpaxos actor run learner l1 &
+      redpaxos propose hello --timeout 30s
+
+    An actor is a node with one role, so NAME, the options and the data directory are those of `redpaxos node run`. The
+    members are the acceptors.
+
+    Prints one line when the actor is up, and logs to standard error. At shutdown, a leader transfers leadership, and
+    then every Pykka actor of the process stops. Exits with 1 if the actor fails or stops without a signal, and with 2
+    if the class cannot be imported or constructed.
+    """
+    from redpaxos.cli.actor_process.process import ActorProcess
+
+    # A background writer drops what a slow reader cannot take. That suits a log, but not what the application prints.
+    write_in_background(("stderr",))
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        sys.stdout.reconfigure(line_buffering=True)
+    foreground.start_log(node_name, cluster.name, log_format, log_level)
+    process = ActorProcess(gathered_options(node_name, cluster, options), stop_timeout)
+    process.run(kind, as_json=as_json or log_format == "json")
+    return ExitCode.DONE
