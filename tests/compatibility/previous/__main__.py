@@ -1,7 +1,8 @@
 """Check today's package against the previous release, which release.toml names.
 
-    python -m tests.compatibility.previous                  both checks; `make compatibility` runs this
-    python -m tests.compatibility.previous tests [ID ...]   that release's tests and programs, unchanged
+    python -m tests.compatibility.previous                  `tests` and `costs`; `make compatibility` runs this
+    python -m tests.compatibility.previous tests [ID ...]   that release's fast tests and its programs, unchanged
+    python -m tests.compatibility.previous slow [ID ...]    its slow tests; `make prove` runs this
     python -m tests.compatibility.previous costs            what a fixed workload costs with each
 
 The release's files are extracted without its package, so its tests and their child processes cannot import that.
@@ -28,7 +29,7 @@ from tests.compatibility.previous.release import (
 )
 
 
-def check_tests(release: Release, tree: Path, ids: list[str]) -> bool:
+def check_tests(release: Release, tree: Path, ids: list[str], *pytest_options: str) -> bool:
     """Run the release's tests, or those with these ids, and return whether they pass.
 
     A released test cannot be fixed if it is sensitive to load. So the files with failures run once more, one at a
@@ -40,7 +41,7 @@ def check_tests(release: Release, tree: Path, ids: list[str]) -> bool:
     for options in ([], ["-I"]):
         probe = [sys.executable, *options, "-c", "import redpaxos; print(redpaxos.__file__)"]
         plugin.require_this_package(subprocess.check_output(probe, cwd=tree, env=environment, text=True).strip())
-    command = [sys.executable, "-m", "pytest", "--quiet", "-p", plugin.__name__]
+    command = [sys.executable, "-m", "pytest", "--quiet", "-p", plugin.__name__, *pytest_options]
 
     def run(*arguments: str) -> int:
         return subprocess.run([*command, *arguments], cwd=tree, env=environment, check=False).returncode
@@ -72,6 +73,8 @@ def main(arguments: list[str], directory: Path) -> str | None:
             passed = [check_costs(release, directory / "package"), check_tests(release, directory / "tree", [])]
         case ["tests", *ids]:
             passed = [check_tests(release, directory / "tree", ids)]
+        case ["slow", *ids]:
+            passed = [check_tests(release, directory / "tree", ids, "--slow")]
         case ["costs"]:
             passed = [check_costs(release, directory / "package")]
         case _:

@@ -51,6 +51,10 @@ def require_this_package(file: str) -> None:
         raise CompatibilityError(f"the tests would import {file}: install {ROOT} with `pip install -e` instead")
 
 
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--slow", action="store_true", help="run the slow public tests instead of the others")
+
+
 def pytest_load_initial_conftests() -> None:
     """Provide the private modules that have moved, so that a helper's import does not cost a file its public tests."""
     for former, package in read_release().moved.items():
@@ -67,6 +71,7 @@ def pytest_sessionstart() -> None:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     programs, tests = map(set, selected(config.rootpath))
     excluded = read_release().excluded_ids
+    runs_slow = config.getoption("--slow")
 
     def is_run(item: pytest.Item) -> bool:
         function = item.nodeid.partition("[")[0]
@@ -74,7 +79,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         ids = {file, f"{file}::{outermost}", function, item.nodeid}
         if ids & excluded:
             return False
-        return bool(ids & programs) or bool(ids & tests and not item.get_closest_marker("slow"))
+        if ids & programs:
+            return not runs_slow
+        is_slow = item.get_closest_marker("slow") is not None
+        return bool(ids & tests) and is_slow == runs_slow
 
     config.hook.pytest_deselected(items=[item for item in items if not is_run(item)])
     items[:] = filter(is_run, items)
