@@ -7,7 +7,8 @@ import resource
 import signal
 import sys
 import tempfile
-from collections.abc import Generator, Iterator
+from collections.abc import Callable, Generator, Iterator
+from contextlib import ExitStack
 
 import pytest
 
@@ -19,6 +20,7 @@ from tests.helpers.needs import is_there
 from tests.helpers.releases import EARLIER, Release
 from tests.helpers.servers import UNMARKED, RedisServer
 from tests.helpers.stores import shrink_journals
+from tests.helpers.threads import ThreadWatch, watching_threads
 
 # Without bytecode, each of the many processes that tests start would compile redpaxos again.
 sys.dont_write_bytecode = False
@@ -136,6 +138,13 @@ def caplog(caplog: pytest.LogCaptureFixture) -> pytest.LogCaptureFixture:
     """Collect the garbage of earlier tests first, because a task or a producer may log when it is freed."""
     gc.collect()
     return caplog
+
+
+@pytest.fixture
+def watch_threads() -> Iterator[Callable[[], ThreadWatch]]:
+    """A function that begins to record new threads, until the test ends; see tests/helpers/threads.py."""
+    with ExitStack() as stack:
+        yield lambda: stack.enter_context(watching_threads())
 
 
 @pytest.fixture(autouse=True, scope="module")

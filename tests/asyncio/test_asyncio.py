@@ -6,7 +6,6 @@ import math
 import subprocess
 import sys
 import threading
-import time
 from collections.abc import Callable, Coroutine
 from typing import Any
 from unittest.mock import Mock, create_autospec
@@ -23,6 +22,7 @@ from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.cluster import Cluster
 from tests.helpers.scripted import script
+from tests.helpers.stopwatch import within
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
 
@@ -41,7 +41,7 @@ def run(behind: Client, body: Body) -> None:
 
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_client_connects_and_closes(cluster: Cluster) -> None:
+def test_a_client_connects_and_closes(cluster: Cluster, watch_threads) -> None:
     async def main() -> None:
         url = cluster.server.unix_url
         async with redpaxos.asyncio.connect(url, cluster="test") as client:
@@ -49,13 +49,13 @@ def test_a_client_connects_and_closes(cluster: Cluster) -> None:
             assert (await client.decide("colour", "blue")).value == "blue"
         with pytest.raises(NotDoneError, match="closed"):
             await client.propose({"order": 2})
-        before = set(threading.enumerate())
+        threads = watch_threads()
         with pytest.raises(TimeoutError):  # noqa: PT012 - a quick connect may end before its timeout can.
             for _ in range(20):
                 async with asyncio.timeout(0):
                     quick = await redpaxos.asyncio.connect(url, cluster="test")
                 await quick.close()
-        while any("transport" in thread.name for thread in threading.enumerate() if thread not in before):
+        while threads.running("transport"):
             await asyncio.sleep(0.01)
         other = await redpaxos.asyncio.connect(url, cluster="test")
         assert other.name != client.name
@@ -126,15 +126,15 @@ def test_the_event_loop_runs_while_a_client_waits_for_capacity(
     run(redpaxos_cluster, body)
 
 
-def test_any_number_of_tasks_wait_for_a_lock_without_a_thread_each(redpaxos_cluster: Client) -> None:
+def test_any_number_of_tasks_wait_for_a_lock_without_a_thread_each(redpaxos_cluster: Client, watch_threads) -> None:
     held: list[int] = []
-    before = threading.active_count()
+    threads = watch_threads()
 
     async def work(client: redpaxos.asyncio.Client) -> None:
         async with client.lock("invoices") as lock:
             held.append(lock.token)
             assert lock.name == "invoices"
-            assert threading.active_count() < before + 20
+            assert len(threads.running()) < 20
             assert (await client.kv.txn([lock.guard], [Put("invoice", b"paid")])).succeeded
 
     async def body(client: redpaxos.asyncio.Client) -> None:
@@ -184,10 +184,8 @@ def test_a_timeout_ends_a_block_though_its_lock_cannot_be_released(redpaxos_clus
             await asyncio.sleep(60)
 
     async def body(client: redpaxos.asyncio.Client) -> None:
-        began = time.monotonic()
-        with pytest.raises(TimeoutError):
+        with within(5), pytest.raises(TimeoutError):
             await work(client)
-        assert time.monotonic() - began < 5
 
     run(redpaxos_cluster, body)
 

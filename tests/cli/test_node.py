@@ -4,7 +4,6 @@ import ctypes
 import json
 import shutil
 import signal
-import time
 from pathlib import Path
 
 import pytest
@@ -15,6 +14,7 @@ from tests.helpers.cluster import eventually
 from tests.helpers.command_line import CLUSTER, DEADLINE_SECONDS, MEMBERS, Redpaxos, StartNode, lines_of, said
 from tests.helpers.lottery import Lottery
 from tests.helpers.servers import RedisServer, free_port
+from tests.helpers.stopwatch import within
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
@@ -58,9 +58,8 @@ def test_a_frozen_redis_does_not_keep_a_node_from_stopping(start_node: StartNode
         node = start_node("n1", url=server.unix_url)
         node.await_ready()
         server.freeze()
-        began = time.monotonic()
-        assert node.end(signal.SIGTERM) == 0, node.log.read_text()
-        assert time.monotonic() - began < 5.0
+        with within(5):
+            assert node.end(signal.SIGTERM) == 0, node.log.read_text()
 
 
 def test_a_node_without_redis_waits_for_it_and_can_be_stopped(start_node: StartNode) -> None:

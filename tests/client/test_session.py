@@ -204,26 +204,18 @@ def test_close_ends_open_operations_and_later_ones_fail(stopped_group: Group) ->
 
 
 @pytest.mark.slow
-def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
-    started, start = [], threading.Thread.start
-
-    def note_start(thread: threading.Thread) -> None:
-        # After some seconds each node's monitor opens a client of its own.
-        if threading.current_thread().name != "redpaxos-monitor":
-            started.append(thread.name)
-        start(thread)
-
+def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watch_threads) -> None:
     def count_sessions() -> int:
         return max(report["sessions"] for report in group.client.status() if "sessions" in report)
 
     client = group.client
     with client.lock("kept", ttl=500.0) as kept:
-        monkeypatch.setattr(threading.Thread, "start", note_start)
+        threads = watch_threads()
         for number in range(15):
             with client.lock("job", ttl=1000.0 + number), client.semaphore("pool", 2, ttl=2000.0 + number):
                 assert not client.lock("kept", ttl=3000.0 + number).acquire(0.001)
             with client.party("guests", ttl=4000.0 + number):
                 pass
         eventually(lambda: count_sessions() <= 9)
-        assert started == []
+        assert threads.started == []
         assert kept.holds()

@@ -111,18 +111,17 @@ def test_a_callback_may_be_a_coroutine_function_in_asyncio_and_may_release_the_l
     assert notified.wait(60)
 
 
-def test_only_locks_that_are_asked_about_are_watched_and_by_no_further_thread(cluster, monkeypatch):
+def test_only_locks_that_are_asked_about_are_watched_and_by_no_further_thread(cluster, monkeypatch, watch_threads):
     watched, watch = [], vars(Holding)["_watch"]
     monkeypatch.setattr(Holding, "_watch", lambda claim: watched.append(claim) or watch(claim))
-    before = set(threading.enumerate())
+    threads = watch_threads()
     locks = [cluster.lock(f"job {number}", ttl=600) for number in range(20)]
     assert all(lock.acquire() for lock in locks)
     assert not watched
     assert not any(lock.lost.is_set() for lock in locks * 2)
     assert locks[0].holds()
     assert len(watched) == 20
-    # The node runs in this process, and its monitor may open its one client at any time.
-    assert [thread.name for thread in set(threading.enumerate()) - before] in ([], ["redpaxos-client"])
+    assert not threads.running()
 
 
 def test_a_callback_that_exits_is_logged_and_the_client_continues(hub, caplog):

@@ -8,6 +8,7 @@ import pytest
 from redpaxos import LockLostError, LockTimeoutError, NotDoneError, OutcomeUnknownError, RejectedError
 from tests.helpers.cluster import eventually
 from tests.helpers.logs import records_of
+from tests.helpers.stopwatch import within
 
 
 @pytest.mark.parametrize(
@@ -167,8 +168,7 @@ def test_a_wait_ends_a_round_trip_after_its_limit_if_the_cluster_goes_down(conne
         "queue": cluster.queue("q").get,
         "lock": cluster.lock("job", wait=0.1).acquire,
     }
-    cable.is_cut, started = True, time.monotonic()
-    with pytest.raises((NotDoneError, OutcomeUnknownError)):
+    cable.is_cut = True
+    with within(5), pytest.raises((NotDoneError, OutcomeUnknownError)):
         waits[recipe](timeout=60 if recipe == "lock" else 0.1)
-    assert time.monotonic() - started < 5
     cable.is_cut = False

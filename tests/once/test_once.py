@@ -5,7 +5,6 @@ import gc
 import inspect
 import os
 import shutil
-import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextvars import ContextVar
 from dataclasses import dataclass
@@ -324,7 +323,7 @@ def test_a_generator_is_rejected_as_a_job(client):
         once(client, key="job")(lambda: (yield))
 
 
-def test_tasks_wait_without_threads_and_a_cancelled_worker_counts_as_dead(client):
+def test_tasks_wait_without_threads_and_a_cancelled_worker_counts_as_dead(client, watch_threads):
     started = asyncio.Event()
 
     @once(client, key="job")
@@ -336,11 +335,11 @@ def test_tasks_wait_without_threads_and_a_cancelled_worker_counts_as_dead(client
     async def main():
         first = asyncio.create_task(work("first"))
         await started.wait()
-        threads = threading.active_count()
+        threads = watch_threads()
         others = asyncio.gather(*map(work, range(30)))
         while len(await redpaxos.asyncio.Client(client).lock("once/job").claims()) < 31:
             continue
-        assert threading.active_count() < threads + 5
+        assert len(threads.running()) < 5
         first.cancel()
         return await others
 

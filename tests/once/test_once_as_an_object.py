@@ -2,7 +2,6 @@
 
 import asyncio
 import gc
-import threading
 import warnings
 from dataclasses import dataclass
 from enum import Enum
@@ -45,10 +44,6 @@ class Slotted:
         return connect(self.hub)
 
 
-def threads_of_clients():
-    return {thread for thread in threading.enumerate() if thread.name == "redpaxos-client"}
-
-
 @pytest.mark.parametrize(
     ("make", "kept_count"),
     [
@@ -59,14 +54,14 @@ def threads_of_clients():
         pytest.param(lambda hub: Slotted(hub).connect, 4, id="slots"),
     ],
 )
-def test_a_client_is_closed_without_a_warning_when_its_function_is_gone(hub, client, make, kept_count):
-    before = threads_of_clients()
+def test_a_client_is_closed_without_a_warning_when_its_function_is_gone(hub, client, make, kept_count, watch_threads):
+    threads = watch_threads()
     with warnings.catch_warnings(record=True) as warned:
         warnings.simplefilter("always")
         for number in range(kept_count + 1):
             assert once(make(hub), key=f"pay/{number}")(lambda: "paid")() == "paid"
         assert JobStore(make(hub)).get_all_jobs() == []
-        eventually(lambda: len(threads_of_clients() - before) == kept_count or gc.collect() < 0)
+        eventually(lambda: len(threads.running("redpaxos-client")) == kept_count or gc.collect() < 0)
     assert not [warning for warning in warned if "never closed" in str(warning.message)]
 
 

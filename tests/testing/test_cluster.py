@@ -1,7 +1,6 @@
 """The fixture `redpaxos_nodes`, used as a program's tests use it."""
 
 import asyncio
-import threading
 from contextlib import ExitStack, suppress
 
 import fakeredis
@@ -108,13 +107,13 @@ def test_two_concurrent_clusters_share_nothing(kind, request):
         assert other.connect().decide("colour", "blue").mine
 
 
-def test_the_end_leaves_no_thread_although_a_cut_off_client_holds_a_lock():
-    before = set(threading.enumerate())
+def test_the_end_leaves_no_thread_although_a_cut_off_client_holds_a_lock(watch_threads):
+    threads = watch_threads()
     with LocalCluster() as nodes:
         cluster = nodes.connect()
         assert cluster.lock("invoices").acquire()
         nodes.cut_off(cluster)
-    for thread in set(threading.enumerate()) - before:
+    for thread in threads.running():
         thread.join(30)
         assert not thread.is_alive(), thread.name
 

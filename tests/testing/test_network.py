@@ -1,7 +1,6 @@
 """The network of `redpaxos_network` publishes proposals and keeps their answers, as a LocalCluster does."""
 
 import json
-import threading
 
 import pytest
 
@@ -29,12 +28,12 @@ def test_answers_arrive_over_any_transport(redpaxos_network, redpaxos_transport)
 
 
 @pytest.mark.server
-def test_two_networks_on_one_server_stay_apart_and_leave_no_thread(redis_server):
-    before = set(threading.enumerate())
+def test_two_networks_on_one_server_stay_apart_and_leave_no_thread(redis_server, watch_threads):
+    threads = watch_threads()
     with local_network(redis_server.url, None) as first, local_network(redis_server.url, None) as second:
         choose_and_reject(first, "blue")
         choose_and_reject(second, "red")
-    wait_until(lambda: set(threading.enumerate()) <= before, "all threads have ended")
+    wait_until(lambda: not threads.running(), "all threads have ended")
 
 
 def test_a_timeout_of_chosen_shows_the_latest_rejections_and_leaves_them_unread(redpaxos_network):

@@ -1,7 +1,5 @@
 """Test the contract of the interface with every transport; conftest.py has the fixture that opens them."""
 
-import threading
-
 import pytest
 
 from redpaxos.testing.contract import TransportContract
@@ -9,12 +7,12 @@ from redpaxos.testing.inbox import Inbox
 
 
 class TestEveryTransport(TransportContract):
-    def test_the_threads_have_ended_when_close_returns(self, make):
-        before = set(threading.enumerate())
+    def test_the_threads_have_ended_when_close_returns(self, make, watch_threads):
+        threads = watch_threads()
         transport = make()
         transport.subscribe("x", Inbox().deliver)
         transport.close()
-        assert set(threading.enumerate()) <= before
+        assert not threads.running()
 
     def test_a_prefix_may_be_empty_or_a_whole_name(self, make):
         everything, some = Inbox(), Inbox()

@@ -44,13 +44,13 @@ THREE = [1, 2, 3]
 
 
 @pytest.fixture(autouse=True)
-def stop_all_leaves_no_thread():
+def stop_all_leaves_no_thread(watch_threads):
     pykka.ActorRegistry.stop_all()  # The tests compare the whole registry, where another file may have left an actor.
-    before = set(threading.enumerate())
+    threads = watch_threads()
     yield
     pykka.ActorRegistry.stop_all()
     assert pykka.ActorRegistry.get_all() == []
-    wait_until(lambda: set(threading.enumerate()) <= before, "all threads have ended", SECONDS)
+    wait_until(lambda: not threads.running(), "all threads have ended", SECONDS)
 
 
 @pytest.fixture
@@ -85,8 +85,8 @@ class Collector(pykka.ThreadingActor):
         self._seen.put(message)
 
 
-def test_proxies_work_and_stop_all_ends_every_thread_before_it_returns(network):
-    before = set(threading.enumerate())
+def test_proxies_work_and_stop_all_ends_every_thread_before_it_returns(network, watch_threads):
+    threads = watch_threads()
     refs = [role.start(network, 1, [1]) for role in (Acceptor, Proposer, Learner)]
     assert pykka.ActorRegistry.get_all() == refs
     assert all(isinstance(ref, pykka.ActorRef) for ref in refs)
@@ -95,7 +95,7 @@ def test_proxies_work_and_stop_all_ends_every_thread_before_it_returns(network):
     assert (learned.get(), refs[0].proxy().report().get()["admitted"]) == ("blue", True)
     assert pykka.ActorRegistry.stop_all() == [True, True, True]
     assert not any(ref.is_alive() or ref.stop() for ref in refs)
-    assert set(threading.enumerate()) <= before
+    assert not threads.running()
 
 
 def test_an_actor_stops_without_blocking(network):
@@ -523,14 +523,14 @@ def test_a_learner_fails_rather_than_skip_trimmed_values(network):
 
 
 @pytest.mark.parametrize("is_decided", [False, True])
-def test_the_threads_of_a_subscription_end_with_its_receiver(network, monkeypatch, is_decided):
+def test_the_threads_of_a_subscription_end_with_its_receiver(network, monkeypatch, is_decided, watch_threads):
     monkeypatch.setattr("redpaxos.textbook._FOLLOW_SECONDS", 0.01)
     Acceptor.start(network, 1, [1])
     proposer, learner = Proposer.start(network, 1, [1]), Learner.start(network, 1, [1])
     receiver = Collector.start(seen := SimpleQueue())
-    before = set(threading.enumerate())
+    threads = watch_threads()
     learner.subscribe(receiver)
-    feeds = [thread for thread in set(threading.enumerate()) - before if thread.name == "redpaxos-feed"]
+    feeds = threads.running("redpaxos-feed")
     assert feeds
     if is_decided:
         proposer.propose("blue", timeout=SECONDS)

@@ -2,7 +2,6 @@
 
 import json
 import socket
-import threading
 
 import pytest
 import redis
@@ -129,8 +128,8 @@ def test_a_cluster_with_an_unfinished_restore_is_unhealthy(redis_server, tmp_pat
 
 
 @pytest.mark.slow
-def test_a_monitor_that_stops_frees_its_port_threads_and_client(cluster):
-    before, client = set(threading.enumerate()), cluster.client()
+def test_a_monitor_that_stops_frees_its_port_threads_and_client(cluster, watch_threads):
+    threads, client = watch_threads(), cluster.client()
     monitor = Monitor("n1", cluster.name, lambda: client)
     server = MonitorServer("127.0.0.1", 0, monitor)
     for part in (monitor, server):
@@ -138,5 +137,5 @@ def test_a_monitor_that_stops_frees_its_port_threads_and_client(cluster):
     assert monitor.overview()["leader"]
     for part in (server, monitor):
         part.stop()
-    eventually(lambda: set(threading.enumerate()) <= before)
+    eventually(lambda: not threads.running())
     socket.create_server(server.server_address).close()
