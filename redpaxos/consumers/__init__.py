@@ -3,6 +3,7 @@
 consumer    the object that programs use
 status      describes consumers, and checks a trim against them
 job         checks the arguments of run()
+pitfalls    warns about runs that probably do not do what was intended
 handlers    checks a handler, and waits for its outcome
 threads     runs a worker whose calls block; redpaxos/asyncio/consumer.py runs one with tasks
 worker      one run: joins, outlasts outages, joins again, and leaves
@@ -12,6 +13,7 @@ calls       one call, which any thread or task may make
 feed        reads the entries of a worker's share
 backlogs    keeps each stream in order while others pass it, and forms batches
 probes      calls parked entries again
+abandoned   tracks abandoned calls, and counts their late successes
 losses      decides which calls are recorded
 failures    counts and logs failed calls
 shares      changes the record: advances positions, divides the shards, and parks streams

@@ -26,6 +26,7 @@ class Call(Struct, eq=False):
     error: BaseException | None = None
     is_fatal: bool = False
     has_ended: bool = False
+    is_abandoned: bool = False
     _verdicts: list[bool] = []  # Whether the call is made. The first verdict counts, because append() is atomic.
 
     def begin(self) -> bool:
@@ -37,6 +38,12 @@ class Call(Struct, eq=False):
         """Keep the call from beginning. Return False if it has begun already."""
         self._verdicts.append(False)
         return not self._verdicts[0]
+
+    def abandon(self) -> None:
+        """Report that the call continues beyond its time limit. end() reports its late outcome."""
+        self.is_abandoned = True
+        self._ended.append(self)
+        self._ended.arrival.finish()
 
     def end(self, error: BaseException | None = None, is_fatal: bool = False) -> None:
         """Report the outcome. A fatal error ends the run, and does not count as an attempt."""

@@ -24,6 +24,7 @@ class RunArguments(TypedDict, total=False):
     follow: bool
     concurrency: int | None
     time_limit: float | timedelta | None
+    max_calls: int | None
     retry_parked: float | timedelta | None
     fail_fast: bool
 
@@ -38,6 +39,7 @@ class Options(NamedTuple):
     concurrency: int
     batch: int
     limit_seconds: float
+    max_calls: int
     retry_seconds: float
     fail_fast: bool
     abandons: bool  # Whether the worker enforces the time limit, because nothing can interrupt its calls.
@@ -57,6 +59,7 @@ def checked_options(
     concurrency: int | None,
     batch: int | None,
     time_limit: float | timedelta | None,
+    max_calls: int | None = None,
     retry_parked: float | timedelta | None,
     fail_fast: bool,
     can_interrupt: bool,
@@ -73,12 +76,15 @@ def checked_options(
         concurrency=checked_number("concurrency", concurrency, lowest=1) or 0,
         batch=checked_number("batch", batch, lowest=1) or 0,
         limit_seconds=_optional_seconds("time_limit", time_limit),
+        max_calls=checked_number("max_calls", max_calls, lowest=1) or 0,
         retry_seconds=_optional_seconds("retry_parked", retry_parked),
         fail_fast=fail_fast,
         abandons=time_limit is not None and not can_interrupt,
     )
     if (product := (concurrency or 1) * (batch or 1)) > RUNNING_COUNT:
         raise RejectedError(f"concurrency times batch must be at most {RUNNING_COUNT}, found {product}")
+    if 0 < options.max_calls < options.concurrency:
+        raise RejectedError(f"max_calls must be at least the concurrency of {concurrency}, found {max_calls}")
     if options.batch and options.abandons:
         problem = "batch cannot be combined with time_limit, because a thread cannot be interrupted"
         raise RejectedError(f"{problem}: set a timeout in the handler, or use redpaxos.asyncio")

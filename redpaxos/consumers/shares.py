@@ -98,11 +98,16 @@ def deaths_at(record: Record, entry: Entry) -> int:
     return shard.death_count if shard.suspect == entry.revision else 0
 
 
+def waits_at(record: Record, token: int, entry: Entry) -> bool:
+    """Return whether this entry is the next of its stream, and this worker owns that stream."""
+    # A write with an unknown outcome may have released the shard, or parked an entry that has since been skipped.
+    return record.shards[shard_of(entry.stream)].owner == token and position_of(record, entry.stream) == entry.revision
+
+
 def park(record: Record, token: int, entry: Entry, error: str) -> bool:
     """Park a stream at this entry if possible, and return whether that was done."""
     shard = record.shards[shard_of(entry.stream)]
-    # A write with an unknown outcome may have released the shard, or parked an entry that has since been skipped.
-    if shard.owner != token or position_of(record, entry.stream) != entry.revision:
+    if not waits_at(record, token, entry):
         return False
     if len(record.parked.keys() - {entry.stream}) >= STRAGGLER_COUNT:
         return False

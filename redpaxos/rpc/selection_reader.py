@@ -22,7 +22,7 @@ from redpaxos.paxos.values import Entry
 from redpaxos.rpc.arguments import check_type
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import FOREVER_SECONDS, TimeBudget
-from redpaxos.rpc.log_reader import QUIET_SECONDS, LogReader, warn_beyond_end, warn_no_quorum
+from redpaxos.rpc.log_reader import QUIET_SECONDS, LogReader, log, warn_beyond_end, warn_no_quorum
 from redpaxos.rpc.outages import read_within
 from redpaxos.rpc.polls import Polled
 from redpaxos.rpc.reads import PAGE_SECONDS
@@ -56,7 +56,13 @@ class SelectionReader:
 
     def log(self, revision: int, *, prefix: str, since: int, limit: int | None, follow: bool) -> Iterator[Entry]:
         """Yield the entries from this revision and time on whose stream begins with `prefix`."""
+        may_be_pattern = prefix.endswith("*")
         for page in self.log_pages(revision, prefix=prefix, since=since, limit=limit, follow=follow):
+            if page.entries:
+                may_be_pattern = False
+            elif may_be_pattern and page.next_position >= page.end_revision:
+                may_be_pattern = False
+                warn_of_wildcard(prefix)
             yield from page.entries
 
     def log_pages(
@@ -219,6 +225,18 @@ class SelectionReader:
             self._end_revision = page.end_revision
             self._due = time.monotonic() + QUIET_SECONDS
         return page
+
+
+def wildcard_warning(prefix: str) -> str:
+    """Return the warning for a prefix that ends in an asterisk, and has matched nothing."""
+    remedy = f"use {literal!r}" if (literal := prefix.rstrip("*")) else "leave the prefix out"
+    return f"the prefix {prefix!r} has matched nothing, and its * is not a wildcard: {remedy}"
+
+
+def warn_of_wildcard(prefix: str) -> None:
+    """Warn if this prefix, which has matched nothing, looks like a pattern."""
+    if prefix.endswith("*"):
+        log.warning("%s", wildcard_warning(prefix))
 
 
 def _reaches_trimmed(page: SelectedPage, count: int) -> bool:

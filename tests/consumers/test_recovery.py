@@ -144,6 +144,16 @@ def test_a_seek_replays_all_streams_including_parked_ones(workers):
     workers.check()
 
 
+def test_a_seek_takes_the_start_and_the_end_of_the_log(workers, client):
+    workers.drain()
+    workers.append(5)
+    workers.billing.seek("end")
+    assert workers.status().next_revision == 6
+    client.trim(3)
+    asyncio.run(redpaxos.asyncio.Consumer(workers.billing).seek("start"))
+    assert workers.status().next_revision == 3
+
+
 def test_a_refused_seek_changes_nothing_even_if_a_trim_crosses_it(workers, client, monkeypatch):
     workers.append(3, 3)
     worker = workers.start(failing(5), attempts=1)
@@ -152,7 +162,7 @@ def test_a_refused_seek_changes_nothing_even_if_a_trim_crosses_it(workers, clien
         workers.billing.seek(1)
     workers.stop(worker)
     before, write = workers.status(), ConsumerKeys.write_record
-    for revision in (0, 11, None, "start"):
+    for revision in (0, 11, None, "first"):
         with pytest.raises(RejectedError, match="revision"):
             workers.billing.seek(revision)
     monkeypatch.setattr(ConsumerKeys, "write_record", lambda *rest: (write(*rest), client.trim(3, force=True))[0])

@@ -27,6 +27,15 @@ def test_a_parked_stream_is_logged_with_its_remedies_and_is_a_warning_until_resu
     workers.until(lambda _: not is_reported())
 
 
+@pytest.mark.parametrize(("time_limit", "cause"), [(None, "ValueError: declined"), (0.05, "AbandonedCallError: ")])
+def test_the_error_that_reports_a_parked_stream_names_its_cause(workers, released, caplog, time_limit, cause):
+    workers.append(1)
+    workers.drain(
+        lambda entry: released.wait(60) if time_limit else failing(1)(entry), attempts=1, time_limit=time_limit
+    )
+    assert [cause in record.getMessage() for record in caplog.records if record.levelname == "ERROR"] == [True]
+
+
 @pytest.mark.parametrize("control", ["", "\x1b"])
 def test_the_first_failure_is_logged_with_its_traceback_and_whole_message(workers, caplog, control):
     message = f"invalid:\n{'x' * 300}{control}\nlast field"

@@ -7,6 +7,7 @@ from types import SimpleNamespace
 from unittest.mock import patch
 
 from redpaxos.consumers import failures
+from redpaxos.errors import RejectedError
 from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.simulation.scenarios.limits import overridden
@@ -82,7 +83,8 @@ class _Workers:
             if not parked.error.startswith("AbandonedCallError"):
                 self._consumer.retry(parked.stream)
             elif parked.revision in self._handled:
-                self._consumer.skip(parked.revision)
+                with suppress(RejectedError):  # The worker may just have counted the late success.
+                    self._consumer.skip(parked.revision)
         return bool(status.lag or status.parked)
 
     def rewind(self):

@@ -94,8 +94,8 @@ MUTANTS = (
     Mutant(
         "a consumer takes a call that reached its time limit for a success",
         "redpaxos.asyncio.consumer:_finish",
-        "if wait is not None:",
-        "if wait is None:\n    return\nelse:",
+        "if pending is not None:",
+        "if pending is None:\n    return\nelse:",
         "every entry is handled",
         RECOVERY + "test_a_coroutine_is_cancelled_at_its_time_limit_and_called_again[alone]",
         "violation of loss",

@@ -1,0 +1,68 @@
+"""Track abandoned calls until they end. With `retry_parked`, a late success resumes the call's streams."""
+
+from collections.abc import Collection
+
+from redpaxos.consumers.calls import Call, EndedCalls
+from redpaxos.consumers.failures import ABANDONED, log, log_failure, place_of
+from redpaxos.consumers.job import Options
+from redpaxos.paxos.machines.kv.consumers import Record, Straggler
+from redpaxos.paxos.values import Entry
+
+
+class AbandonedCalls:
+    """The abandoned calls of one worker. They outlast its claims, and so does the queue in which they end."""
+
+    def __init__(self, name: str, options: Options) -> None:
+        self.running: set[Call] = set()
+        self.ended = EndedCalls()
+        # By the stream and first revision of each uncommitted late success: where that stream continues.
+        self.successes: dict[tuple[str, int], int] = {}
+        self._name = name
+        self._options = options
+
+    def add(self, call: Call) -> None:
+        """Note that a call has exceeded its time limit."""
+        call.is_abandoned = True
+        self.running.add(call)
+        if len(self.running) == self._options.max_calls:
+            problem = f"abandoned calls have reached max_calls={len(self.running)}"
+            log.warning("consumer %s: %s, so the worker waits until one of them ends", self._name, problem)
+
+    def end(self, call: Call) -> None:
+        """Note the late outcome of a call."""
+        what = f"the abandoned call for {place_of(call.entries[0])}"
+        if call.error is not None:
+            what += f" has failed, so `redpaxos consumer retry {self._name}` can repeat it"
+            log_failure(self._name, what, call.error, with_traceback=True)
+        elif self._options.retry_seconds:
+            firsts: dict[str, int] = {}
+            for entry in call.entries:
+                self.successes[entry.stream, firsts.setdefault(entry.stream, entry.revision)] = entry.revision + 1
+            log.info("consumer %s: %s has succeeded", self._name, what)
+        else:
+            log.warning("consumer %s: %s has succeeded, which counts only with retry_parked", self._name, what)
+        self.running.discard(call)
+
+    def resume_streams(self, record: Record, unparked: Collection[Entry]) -> bool:
+        """Move each stream that still waits at a late success past it, and return whether there was one.
+
+        `unparked` has the abandoned entries that this worker has yet to park. A parked stream may have a new owner, to
+        which this change looks like an operator's skip().
+        """
+        if not self.successes:
+            return False
+        waiting = {(entry.stream, entry.revision) for entry in unparked}
+        waiting |= {(name, each.position) for name, each in record.parked.items() if each.error.startswith(ABANDONED)}
+        resumed = waiting.intersection(self.successes) - self._running_places()
+        for stream, revision in sorted(resumed):
+            record.stragglers[stream] = Straggler(self.successes[stream, revision])
+        return bool(resumed)
+
+    def adopt(self) -> None:
+        """Continue from a successful commit."""
+        if self.successes:
+            self.successes = {place: self.successes[place] for place in self.successes.keys() & self._running_places()}
+
+    def _running_places(self) -> set[tuple[str, int]]:
+        """Return where streams must wait despite a success, because an operator's retry() has started a second call."""
+        return {(entry.stream, entry.revision) for call in self.running for entry in call.entries}

@@ -1,0 +1,45 @@
+"""Warn about runs that are valid, but probably do not do what the program intends."""
+
+import sys
+from collections.abc import Iterator
+from contextlib import suppress
+
+from redpaxos.consumers.failures import log
+from redpaxos.consumers.job import Job, Options
+from redpaxos.errors import TrimmedError
+from redpaxos.rpc.selection_reader import wildcard_warning
+
+
+def warnings_about(options: Options, *, is_stopped: bool) -> Iterator[str]:
+    """Yield the warnings for a run that starts in the current context."""
+    if is_stopped:
+        yield "run() does nothing after stop(): get a new object from client.consumer() to run again"
+        return
+    if options.concurrency and not options.retry_seconds and not options.fail_fast:
+        yield (
+            "with concurrency, a long outage parks many streams, which then wait for an operator: "
+            "set retry_parked (--retry-parked)"
+        )
+    can_overlap = options.concurrency > 1 or options.abandons
+    if can_overlap and _has_flask_context():
+        yield (
+            "overlapping calls share Flask's application context and its database session, so they can lose each "
+            "other's rows: make sure that the handler does its work inside `with app.app_context():`"
+        )
+
+
+def check_prefix(job: Job, first_revision: int) -> None:
+    """Warn if the prefix looks like a pattern, and selects no entry of the log."""
+    prefix = job.options.prefix
+    if not prefix.endswith("*"):
+        return
+    with suppress(TrimmedError):  # Only the entries that the consumer needs are sure to be kept.
+        pages = job.new_reader().log_pages(first_revision, prefix=prefix, since=0, limit=1, follow=False)
+        if not any(page.entries for page in pages):
+            name = job.keys.name
+            log.warning("consumer %s: %s, after `redpaxos consumer del %s`", name, wildcard_warning(prefix), name)
+
+
+def _has_flask_context() -> bool:
+    has_app_context = getattr(sys.modules.get("flask"), "has_app_context", None)
+    return has_app_context is not None and bool(has_app_context())

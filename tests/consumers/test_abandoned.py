@@ -1,0 +1,219 @@
+"""A stall that outlasts the time limit ends by itself, and uses a bounded number of threads."""
+
+import asyncio
+import queue
+import threading
+from concurrent.futures import Future
+
+import pykka
+import pytest
+
+import redpaxos.asyncio
+from redpaxos import OutcomeUnknownError, RejectedError
+from redpaxos.consumers import shares
+from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.paxos.machines.kv.consumers import CLAIMS
+from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
+from tests.consumers.checker import entries_of
+from tests.consumers.workers import failing
+
+OPTIONS = {"time_limit": 0.05, "retry_parked": 3600}
+
+
+class Database:
+    """A handler whose calls for the first entry of each stream hang until the test ends them."""
+
+    def __init__(self):
+        self.hung = []
+        self.threads = set()
+        self.is_stalled = True
+
+    def __call__(self, entry):
+        self.threads.add(threading.current_thread())
+        if entry.version == 1:
+            self.hung.append(outcome := queue.SimpleQueue())
+            if self.is_stalled and (error := outcome.get(timeout=60)):
+                raise error
+
+    def recover(self):
+        self.is_stalled = False
+        for outcome in self.hung:
+            outcome.put(None)
+
+
+@pytest.fixture
+def database(workers, caplog):
+    caplog.set_level("INFO", "redpaxos.consumers")
+    database = Database()
+    yield database
+    database.recover()
+
+
+def check_recovery(workers, **faults):
+    workers.until(lambda status: not status.parked and not status.lag)
+    workers.check(**faults)
+
+
+@pytest.mark.parametrize("room", [100, 2, 0])
+def test_late_successes_resume_their_streams_and_surplus_threads_end(workers, database, monkeypatch, caplog, room):
+    monkeypatch.setattr(shares, "STRAGGLER_COUNT", room)
+    workers.append(6, 2)
+    workers.start(database, concurrency=2, **OPTIONS)
+    workers.until(lambda status: caplog.text.count("attempt 1 failed") == 6 and len(status.parked) == min(room, 6))
+    database.recover()
+    check_recovery(workers)
+    workers.until(lambda _: sum(thread.is_alive() for thread in database.threads) <= 2)
+
+
+def test_max_calls_includes_the_calls_abandoned_under_an_earlier_claim(workers, client, database, caplog):
+    workers.append(8, 2)
+    workers.start(database, concurrency=2, max_calls=3, **OPTIONS)
+    workers.until(lambda status: len(status.parked) >= 3 and "reached max_calls=3" in caplog.text)
+    client.kv.delete_prefix(f"{CONSUMER_PREFIX}billing{CLAIMS}")
+    keys = ConsumerKeys(client.kv, "billing")
+    workers.until(lambda _: keys.read(60)[0].record.shards[0].lost_owner and len(database.hung) >= 3)
+    database.hung[0].put(None)
+    workers.until(lambda status: len(status.parked) >= 3 and len(database.hung) >= 4)
+    assert len(database.hung) == 4
+    database.recover()
+    check_recovery(workers)
+
+
+def test_a_worker_at_max_calls_can_stop(workers, database):
+    workers.append(2)
+    worker = workers.start(database, max_calls=1, **OPTIONS)
+    workers.until(lambda status: status.parked)
+    workers.stop(worker)
+    assert [each.revision for each in workers.status().parked] == [1]
+
+
+@pytest.mark.parametrize("max_calls", [0, 1, True, "2"])
+def test_max_calls_is_a_number_of_at_least_the_concurrency(workers, max_calls):
+    with pytest.raises(RejectedError, match="max_calls"):
+        workers.billing.run(print, concurrency=2, max_calls=max_calls)
+
+
+def test_a_late_success_counts_after_another_worker_has_taken_the_stream(workers, client, database):
+    workers.append(8, 2)
+    workers.start(database, concurrency=8, **OPTIONS)
+    workers.until(lambda status: len(status.parked) == 8)
+    workers.start()
+    keys = ConsumerKeys(client.kv, "billing")
+    workers.until(lambda _: len({shard.owner for shard in keys.read(60)[0].record.shards} - {0}) == 2)
+    database.recover()
+    check_recovery(workers)
+    assert {call.worker for call in workers.calls} == {0, 1}
+
+
+def test_the_late_success_of_a_retried_parked_entry_counts(workers, database):
+    workers.append(1, 2)
+    workers.drain(failing(1), attempts=1)
+    workers.start(database, **OPTIONS)
+    workers.until(lambda status: "Abandoned" in status.parked[0].error)
+    database.recover()
+    check_recovery(workers)
+
+
+@pytest.mark.parametrize("is_written", [False, True])
+def test_a_late_success_survives_a_write_with_an_unknown_outcome(workers, database, monkeypatch, is_written):
+    def write_unreliably(*arguments):
+        monkeypatch.setattr(ConsumerKeys, "write_record", write)
+        if is_written:
+            write(*arguments)
+        raise OutcomeUnknownError("lost", "")
+
+    write = ConsumerKeys.write_record
+    workers.append(1, 2)
+    workers.start(database, **OPTIONS)
+    workers.until(lambda status: status.parked)
+    monkeypatch.setattr(ConsumerKeys, "write_record", write_unreliably)
+    database.recover()
+    check_recovery(workers)
+    assert ConsumerKeys.write_record is write
+
+
+@pytest.mark.parametrize(
+    ("error", "retry_parked", "text"),
+    [(ConnectionError("reset"), 0.01, "ConnectionError: reset"), (None, None, "counts only with retry_parked")],
+)
+def test_any_other_late_outcome_is_logged_and_left_to_an_operator(
+    workers, database, caplog, *, error, retry_parked, text
+):
+    workers.append(1, 2)
+    worker = workers.start(database, time_limit=0.05, retry_parked=retry_parked)
+    workers.until(lambda status: status.parked and database.hung)
+    database.hung[0].put(error)
+    workers.until(lambda _: text in caplog.text)
+    workers.stop(worker)
+    assert ([each.revision for each in workers.status().parked], len(database.hung)) == ([1], 1)
+
+
+def test_a_late_success_does_not_move_a_stream_back_after_a_skip(workers, database, caplog):
+    workers.append(1, 3)
+    worker = workers.start(database, **OPTIONS)
+    workers.until(lambda status: status.parked)
+    workers.billing.skip(1)
+    workers.until(lambda status: status.next_revision == 4)
+    database.recover()
+    workers.until(lambda _: "revision 1 has succeeded" in caplog.text)
+    workers.stop(worker)
+    assert ([call.version for call in workers.calls], workers.status().next_revision) == ([2, 3, 1], 4)
+
+
+def test_after_a_retry_a_stream_waits_for_both_abandoned_calls(workers, client, database, caplog):
+    workers.append(1, 2)
+    workers.start(database, **OPTIONS)
+    workers.until(lambda status: status.parked)
+    workers.billing.retry()
+    workers.until(lambda status: status.parked and len(database.hung) == 2)
+    database.hung[0].put(None)
+    workers.until(lambda _: "has succeeded" in caplog.text)
+    workers.append(1)
+    workers.until(lambda status: not status.lag)
+    assert workers.status().next_revision == 1
+    database.hung[1].put(ConnectionError())
+    check_recovery(workers)
+
+
+@pytest.mark.parametrize("batch", [None, 4])
+@pytest.mark.parametrize(("kind", "settle"), [(Future, "set_result"), (pykka.ThreadingFuture, "set")])
+def test_asyncio_limits_abandoned_futures_and_counts_their_late_successes(workers, kind, settle, batch):
+    def handle(work):
+        revisions.extend(entry.revision for entry in entries_of(work))
+        return future
+
+    async def main():
+        run = asyncio.create_task(billing.run(handle, batch=batch, max_calls=1, **OPTIONS))
+        await asyncio.to_thread(workers.until, lambda status: status.parked)
+        during_stall = len(revisions)
+        getattr(future, settle)(None)
+        await asyncio.to_thread(workers.until, lambda status: status.next_revision == 7)
+        billing.stop()
+        await run
+        return during_stall
+
+    future, revisions, billing = kind(), [], redpaxos.asyncio.Consumer(workers.billing)
+    workers.drain()
+    workers.append(3, 2)
+    assert asyncio.run(main()) == (batch or 1)
+    assert sorted(revisions) == [1, 2, 3, 4, 5, 6]
+
+
+@pytest.mark.parametrize("is_error", [False, True])
+def test_a_future_that_ends_late_with_an_error_or_more_work_is_no_success(workers, caplog, is_error):
+    async def main():
+        run = asyncio.create_task(billing.run(lambda entry: future, **OPTIONS))
+        await asyncio.to_thread(workers.until, lambda status: status.parked)
+        if is_error:
+            future.set_exception(ConnectionError())
+        else:
+            future.set_result(asyncio.Future())
+        await asyncio.to_thread(workers.until, lambda _: "revision 1 has failed" in caplog.text)
+        billing.stop()
+        await run
+
+    future, billing = Future(), redpaxos.asyncio.Consumer(workers.billing)
+    workers.drain()
+    workers.append(1)
+    asyncio.run(main())
+    assert workers.status().next_revision == 1

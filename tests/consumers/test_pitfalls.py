@@ -1,0 +1,109 @@
+"""A run that would silently do nothing, or do harm, gets one warning that names the remedy."""
+
+import asyncio
+from concurrent.futures import Future
+
+import flask
+import pytest
+
+import redpaxos.asyncio
+from tests.helpers.cluster import eventually
+
+both_clients = pytest.mark.parametrize("is_async", [False, True])
+
+
+def run(consumer, *, is_async, handler=None, **options):
+    if is_async:
+        handler = handler or (lambda entry: asyncio.sleep(0))
+        asyncio.run(redpaxos.asyncio.Consumer(consumer).run(handler, follow=False, **options))
+    else:
+        consumer.run(handler or id, follow=False, **options)
+
+
+def finished_future(entry):
+    future = Future()
+    future.set_result(None)
+    return future
+
+
+@both_clients
+def test_a_run_after_a_stop_warns_once(workers, caplog, is_async):
+    workers.append(1)
+    run(workers.billing, is_async=is_async, handler=lambda entry: workers.billing.stop())
+    assert "stop()" not in caplog.text
+    for _ in range(2):
+        run(workers.billing, is_async=is_async)
+    assert caplog.text.count("get a new object from client.consumer()") == 1
+
+
+@both_clients
+def test_concurrency_without_retry_parked_warns(workers, caplog, is_async):
+    for options in ({}, {"concurrency": 2, "retry_parked": 60}, {"concurrency": 2, "fail_fast": True}):
+        run(workers.billing, is_async=is_async, **options)
+    assert "retry_parked" not in caplog.text
+    run(workers.billing, is_async=is_async, concurrency=1)
+    assert caplog.text.count("set retry_parked") == 1
+
+
+@pytest.mark.parametrize(
+    ("is_async", "options", "count"),
+    [
+        (False, {"concurrency": 1}, 0),
+        (False, {"concurrency": 2}, 1),
+        (False, {"time_limit": 60}, 1),
+        (True, {"concurrency": 2}, 1),
+        (True, {"time_limit": 60}, 0),
+    ],
+    ids=str,
+)
+def test_calls_that_can_overlap_in_a_context_of_flask_warn(workers, caplog, is_async, options, count):
+    run(workers.billing, is_async=is_async, **options)
+    assert "Flask" not in caplog.text
+    with flask.Flask("shop").app_context():
+        run(workers.billing, is_async=is_async, **options)
+    assert caplog.text.count("with app.app_context():") == count
+
+
+@pytest.mark.parametrize(
+    ("handler", "options", "count"),
+    [
+        (id, {"concurrency": 2}, 1),
+        (id, {"time_limit": 60}, 1),
+        (id, {"concurrency": 1}, 0),
+        (lambda entry: asyncio.sleep(0), {"concurrency": 2}, 0),
+        (finished_future, {"time_limit": 60}, 0),
+    ],
+)
+def test_asyncio_warns_if_its_options_cannot_affect_a_plain_function(workers, caplog, handler, options, count):
+    workers.append(3)
+    run(workers.billing, is_async=True, handler=handler, **options)
+    assert caplog.text.count("use `async def`") == count
+
+
+@both_clients
+def test_a_worker_warns_of_an_asterisk_only_if_nothing_matches(workers, client, caplog, is_async):
+    workers.append(3)
+    run(workers.billing, is_async=is_async, prefix="order/*")
+    assert "use 'order/', after `redpaxos consumer del billing`" in caplog.text
+    client.stream("order/*/1").append(0)
+    for _ in range(2):
+        run(workers.billing, is_async=is_async, prefix="order/*")
+    assert caplog.text.count("wildcard") == 1
+
+
+@pytest.mark.parametrize("method", ["log", "entries", "streams"])
+def test_a_read_warns_of_an_asterisk_only_if_nothing_matches(client, caplog, method):
+    client.append_to_streams({"order/1": [0], "star*": [0]})
+    assert [len(list(getattr(client, method)(prefix=each))) for each in ("star*", "other/", "order/*")] == [1, 0, 0]
+    assert caplog.text.count("wildcard") == caplog.text.count("use 'order/'") == 1
+
+
+def test_a_follower_warns_of_an_asterisk_before_it_waits(client, caplog):
+    async def main():
+        first = asyncio.ensure_future(anext(redpaxos.asyncio.Client(client).log(prefix="*", follow=True)))
+        await asyncio.to_thread(eventually, lambda: "leave the prefix out" in caplog.text, 60)
+        await asyncio.to_thread(client.stream("*").append, "found")
+        return await first
+
+    assert asyncio.run(main()).value == "found"
+    assert caplog.text.count("wildcard") == 1
