@@ -4,6 +4,7 @@ member        their base class: start, on_receive, stop
 messages      Prepare, Accept and the other messages that arrive in on_receive
 inbox         Pykka's inbox, with a limit for messages from the network
 interception  diverts Paxos messages from a node's event loop to that inbox, and dispatches them afterwards
+watchdog      detects that a member no longer takes messages from that inbox
 feed          sends the chosen values to an application's actor
 reference     the ActorRef that start() returns
 arguments     creates a member's node from the arguments of start()

@@ -21,6 +21,16 @@ class _Envelope(NamedTuple):
     reply_to: None = None
 
 
+class Activity(NamedTuple):
+    """What the thread that reads an inbox is doing."""
+
+    # How many of its waits for a message have ended.
+    read_count: int
+    is_reading: bool
+    # Whether a Paxos message is queued, or the thread has taken one and not yet passed it on.
+    has_paxos_message: bool
+
+
 class Inbox:
     """A queue of Pykka's envelopes. Paxos messages that exceed the limit are dropped, as on a network.
 
@@ -29,6 +39,8 @@ class Inbox:
 
     def __init__(self, name: str) -> None:
         self.dropped_count = 0
+        # The thread that is expected to take the messages: this one, until the member has its own.
+        self.reader = threading.current_thread()
         self._name = name
         self._changed = threading.Condition()
         # Each envelope has a sequence number, which get() uses to preserve the order across the two queues.
@@ -36,6 +48,9 @@ class Inbox:
         self._paxos: deque[tuple[int, Any]] = deque()
         self._others: deque[tuple[int, Any]] = deque()
         self._paxos_bytes = 0
+        self._read_count = 0
+        self._is_reading = False
+        self._is_holding_message = False
 
     def put(self, envelope: Any, /) -> None:
         """Add an envelope, unless it has a Paxos message and the inbox is full."""
@@ -57,7 +72,7 @@ class Inbox:
     def get(self) -> Any:
         """Wait for the oldest envelope, and return it."""
         with self._changed:
-            self._changed.wait_for(lambda: not self.empty())
+            self._wait_for(lambda: self._paxos or self._others)
             is_paxos_first = self._paxos and (not self._others or self._paxos[0][0] < self._others[0][0])
             return self._take_paxos() if is_paxos_first else self._others.popleft()[1]
 
@@ -72,7 +87,7 @@ class Inbox:
     def next_paxos_message(self, is_done: Callable[[], bool]) -> Message | None:
         """Wait for the oldest Paxos message, and leave all others queued. Return None once `is_done()` is true."""
         with self._changed:
-            self._changed.wait_for(lambda: is_done() or self._paxos)
+            self._wait_for(lambda: is_done() or self._paxos)
             return None if is_done() else self._take_paxos().message
 
     def wake(self) -> None:
@@ -80,7 +95,24 @@ class Inbox:
         with self._changed:
             self._changed.notify()
 
+    def note_passed_on(self) -> None:
+        """Record that the member has passed a Paxos message to its role."""
+        self._is_holding_message = False
+
+    def activity(self) -> Activity:
+        """Return what the reading thread is doing. Any thread may call this."""
+        with self._changed:
+            return Activity(self._read_count, self._is_reading, self._is_holding_message or bool(self._paxos))
+
+    def _wait_for(self, condition: Callable[[], object]) -> None:
+        self._is_holding_message = False
+        self._is_reading = True
+        self._changed.wait_for(condition)
+        self._is_reading = False
+        self._read_count += 1
+
     def _take_paxos(self) -> Any:
+        self._is_holding_message = True
         _, envelope = self._paxos.popleft()
         receipt = receipt_of(envelope.message)
         self._paxos_bytes -= receipt.size_bytes if receipt else 0

@@ -2,6 +2,7 @@
 
 Messages are diverted after the sender checks and before the roles. To the roles, this is just another network hop that
 may lose, delay, reorder and duplicate messages. Heartbeats, admission, catch-up and client requests are not diverted.
+So the node of a hung member would look healthy, if the event loop did not report the hang to the roles and to `status`.
 """
 
 import threading
@@ -9,6 +10,7 @@ from collections import Counter, deque
 from collections.abc import Iterable
 from concurrent.futures import Future
 from functools import partial
+from typing import Any
 
 from redpaxos.actors.cycles.acceptor import AcceptorCycle
 from redpaxos.actors.cycles.cycle import Cycle
@@ -19,13 +21,16 @@ from redpaxos.actors.textbook import messages
 from redpaxos.actors.textbook.advice import advise
 from redpaxos.actors.textbook.inbox import Inbox
 from redpaxos.actors.textbook.link import Link, LinkedTransport
+from redpaxos.actors.textbook.watchdog import CHECK_SECONDS, Watchdog
 from redpaxos.actors.wiring import Wiring
+from redpaxos.paxos.effects import StartTimer
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_name
-from redpaxos.paxos.messages.local import Message, Suspected
+from redpaxos.paxos.messages.local import Expired, HangChanged, Message, Suspected
 
 # The size charged for a queued message, in addition to its values.
 _MESSAGE_BYTES = 1024
+_NEXT_CHECK = StartTimer("watchdog", CHECK_SECONDS)
 
 
 class Interceptor:
@@ -39,6 +44,7 @@ class Interceptor:
         # Whether the node may outlive an error of its event loop, and wait to be admitted again.
         self.may_rejoin = may_rejoin
         self.inbox = Inbox(name)
+        self.watchdog = Watchdog(name, self.inbox)
         # The first error that has failed the member or its node. It is set before any call fails because of it.
         self.cause: BaseException | None = None
         # Receives the error for on_failure() once the node has failed. Its callbacks must not block.
@@ -94,8 +100,28 @@ class _DivertingCycle(Cycle):
                 self._interceptor.note_failure(error)
             raise
 
+    def report(self) -> dict[str, Any]:
+        return super().report() | ({"is_hung": True} if self._interceptor.watchdog.is_hung else {})
+
+    def _begin(self) -> None:
+        super()._begin()
+        if self._interceptor.watchdog.is_hung:  # The node has restarted during a hang.
+            super()._dispatch(LOG, self._node, HangChanged(is_hung=True))
+        self._timers.change(LOG, (_NEXT_CHECK,))
+
+    def _check_for_hang(self) -> None:
+        watchdog = self._interceptor.watchdog
+        was_hung = watchdog.is_hung
+        watchdog.check(self._wiring.context.settings.hung_actor_seconds)
+        if watchdog.is_hung != was_hung:
+            super()._dispatch(LOG, self._node, HangChanged(watchdog.is_hung))
+        self._timers.change(LOG, (_NEXT_CHECK,))
+
     def _dispatch(self, group: str, source: str, message: Message) -> None:
         """Put a new Paxos message into the member's inbox, and pass any other message to the roles."""
+        if type(message) is Expired and message.timer == _NEXT_CHECK.name:
+            self._check_for_hang()
+            return
         if isinstance(message, Suspected):
             self._suspicions[message.member] += 1
         diverts_log = self._interceptor.diverts_log
@@ -111,6 +137,7 @@ class _DivertingCycle(Cycle):
 
     def _requeue(self, returned: tuple[str, str, Message, int]) -> None:
         """Queue a message for the next event loop iteration. Any thread may call this."""
+        self._interceptor.inbox.note_passed_on()
         self._returned.append(returned)
         self._wiring.mailbox.wake()
 

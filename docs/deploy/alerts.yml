@@ -7,6 +7,12 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "The cluster has no leader and cannot commit writes. Run `redpaxos status` to see which members are missing."}
+      # The leader is hung, or the acceptors that are not hung are no majority.
+      - alert: RedpaxosClusterHung
+        expr: max by (job) (redpaxos_is_leader == 1 and on (job, instance) redpaxos_warning{kind="actor_hung"} == 1) or (sum by (job) (redpaxos_admitted) - sum by (job) (redpaxos_admitted and on (job, instance) redpaxos_warning{kind="actor_hung"} == 1) <= max by (job) (redpaxos_members) / 2)
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "The cluster cannot commit writes, because actors are hung. Run `redpaxos status` to see which."}
       - alert: RedpaxosNodeDown
         expr: up{job="redpaxos"} == 0 or redpaxos_has_leader == 0
         for: 2m
@@ -93,7 +99,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Consumer {{ $labels.consumer }} has parked streams. See `redpaxos consumer ls`, then retry or skip them."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|store_damaged|consumer_parked"} == 1
+        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|store_damaged|consumer_parked"} == 1
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports the warning {{ $labels.kind }}. See its log for the remedy."}
@@ -120,6 +126,11 @@ groups:
         for: 2m
         labels: {severity: warning}
         annotations: {summary: "The {{ $labels.actor }} of {{ $labels.instance }} is not responding. Check its disk, its CPU and any custom state machine."}
+      - alert: RedpaxosActorHung
+        expr: redpaxos_warning{kind="actor_hung"} == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "The actor at {{ $labels.instance }} is hung. Its log shows where the application's code is blocked."}
       - alert: RedpaxosRedisConnectFailing
         expr: redpaxos_warning{kind="redis_connect_failing"} == 1
         for: 2m

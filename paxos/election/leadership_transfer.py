@@ -13,6 +13,9 @@ docs/internals/protocol.md#leadership-transfer.
 A leader that cannot run a replicated class keeps looking for a node that can. Each such transfer shrinks the leader's
 set of broken classes, so leadership does not flap.
 
+A hung leader keeps looking for any node that can lead. It receives no votes, and would wait forever in step 2. So it
+resigns in favour of the first node that is ready, whose phase 1 recovers the proposals in flight.
+
 A *tick* is one expiry of the transfer's timer, which fires twice per heartbeat. Each tick resends the last message.
 """
 
@@ -43,6 +46,7 @@ from redpaxos.paxos.messages.local import (
     Elected,
     Expired,
     Following,
+    HangChanged,
     NothingInFlight,
     PauseProposing,
     PrepareToStop,
@@ -54,14 +58,14 @@ from redpaxos.paxos.messages.local import (
 from redpaxos.paxos.messages.wire import OVERLOADED, LeadershipTransferred, OutcomeKind, TransferLeadership
 
 LeadershipTransferMessage = (
-    TransferLeadership | PrepareToStop | Ready | NothingInFlight | Elected | Deposed | Following | Expired
+    TransferLeadership | PrepareToStop | HangChanged | Ready | NothingInFlight | Elected | Deposed | Following | Expired
 )
 
 LEADERSHIP_TRANSFER = "hand over"
 _TICKS_PER_HEARTBEAT = 2
 # The maximum number of open requests, and of cached responses.
 _ANSWER_COUNT = 100
-# A leader with a broken class looks for a successor on each of the first N heartbeats, and then on every Nth.
+# A leader that needs a successor looks for one on each of the first N heartbeats, and then on every Nth.
 _SEARCH_HEARTBEATS = 20
 
 
@@ -83,7 +87,7 @@ class ProposingPaused(Struct):
 
     transferee: str
     ticks_left: int
-    # Whether `TakeOver` was sent. From then on the transferee may lead, even if this node never finds out.
+    # Whether `TakeOver` or `Resigned` was sent. From then on the transferee may lead, even if this node never knows.
     is_take_over_sent: bool = False
 
 
@@ -100,8 +104,9 @@ class LeadershipTransfer:
         self._incarnation = context.incarnation
         self._proposer = proposer
         self._classes = classes
-        # How many heartbeats in a row this leader has had a broken class.
-        self._broken_heartbeats = 0
+        self._is_hung = False
+        # How many heartbeats in a row this leader has been hung, or has had a broken class.
+        self._search_heartbeats = 0
         settings = context.settings
         tick_seconds = settings.heartbeat_seconds / _TICKS_PER_HEARTBEAT
         self._timer = StartTimer(LEADERSHIP_TRANSFER, tick_seconds)
@@ -131,13 +136,17 @@ class LeadershipTransfer:
                 return self._transfer(source, message)
             case PrepareToStop():
                 return self._prepare_to_stop()
+            case HangChanged():
+                self._is_hung = message.is_hung
+                self._search_heartbeats = 0
+                return NOTHING
             case Ready():
                 return self._ready(source, message)
             case NothingInFlight():
                 return self._nothing_in_flight()
             case Elected():
                 self._ballot = message.ballot
-                self._broken_heartbeats = 0
+                self._search_heartbeats = 0
                 # A transfer that is still open began in this node's previous term, and has failed.
                 return self._end(self._failure_kind(), "the former leader was elected again")
             # A transfer stays open, because only the next `Following` shows whether the transferee has won.
@@ -192,16 +201,17 @@ class LeadershipTransfer:
         return NOTHING if isinstance(self.phase, ProposingPaused) else self._ask_ready("", self._take_over_ticks)
 
     def _search_successor(self) -> Effects:
-        """Look for a node that can run more replicated classes than this leader.
+        """Look for a node that can run more replicated classes than this leader, or for any if this one is hung.
 
         No transfer begins until such a node replies, so the search does not block other transfers.
         """
         broken = self._classes.known_broken() if self._classes and self._ballot != ZERO else frozenset()
-        self._broken_heartbeats = self._broken_heartbeats + 1 if broken else 0
-        is_due = self._broken_heartbeats < _SEARCH_HEARTBEATS or self._broken_heartbeats % _SEARCH_HEARTBEATS == 0
-        if not (broken and is_due and isinstance(self.phase, NotTransferring)):
+        needs_successor = bool(broken) or (self._is_hung and self._ballot != ZERO)
+        self._search_heartbeats = self._search_heartbeats + 1 if needs_successor else 0
+        is_due = self._search_heartbeats < _SEARCH_HEARTBEATS or self._search_heartbeats % _SEARCH_HEARTBEATS == 0
+        if not (needs_successor and is_due and isinstance(self.phase, NotTransferring)):
             return NOTHING
-        request = AskReady(self._ballot, self._proposer.next_slot, tuple(sorted(broken)))
+        request = AskReady(self._ballot, self._proposer.next_slot, () if self._is_hung else tuple(sorted(broken)))
         return sending(PROPOSERS, request) + sending_local(SlotsAwaited(self._proposer.next_slot))
 
     def _ask_ready(self, transferee: str, ticks: int) -> Effects:
@@ -229,10 +239,13 @@ class LeadershipTransfer:
             return NOTHING
         if message.priority == 0:
             return self._end(OutcomeKind.REJECTED, f"{source} has priority 0, so it never leads")
-        self.phase = ProposingPaused(source, self._take_over_ticks)
-        return Effects(
+        self.phase = ProposingPaused(source, self._take_over_ticks, is_take_over_sent=self._is_hung)
+        pause = Effects(
             timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot), PauseProposing(source))
         )
+        if not self._is_hung:
+            return pause
+        return pause + sending(EVERYONE, Resigned(self._ballot, source)) + sending_local(StepDown())
 
     def _is_acceptable(self, source: str, priority: int) -> bool:
         """Return whether the leader should act on a `Ready` from `source` in the current phase.
@@ -241,7 +254,7 @@ class LeadershipTransfer:
         accepted.
         """
         match self.phase:
-            case NotTransferring() if self._broken_heartbeats:
+            case NotTransferring() if self._search_heartbeats:
                 return priority > 0
             case NotTransferring():
                 return priority > self._priority

@@ -7,6 +7,7 @@ over after it has kept up for a while. A node with priority 0 never leads. See
 docs/internals/protocol.md#leadership-transfer.
 
 A node that cannot run a replicated class makes no offer, since it would have to hand leadership back once elected.
+A hung node neither offers nor confirms.
 
 A *probe* requests any reply from the acceptors, to show that a quorum is reachable.
 """
@@ -19,10 +20,10 @@ from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, sending, sending
 from redpaxos.paxos.election.class_support import ClassSupport
 from redpaxos.paxos.hooks import Observing
 from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
-from redpaxos.paxos.messages.local import Chosen, JobDone, PrepareToStop, TakeLeadership
+from redpaxos.paxos.messages.local import Chosen, HangChanged, JobDone, PrepareToStop, TakeLeadership
 from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
 
-TransfereeMessage = AskReady | TakeOver | ProbeReply | Chosen | Heartbeat | PrepareToStop | JobDone
+TransfereeMessage = AskReady | TakeOver | ProbeReply | Chosen | Heartbeat | PrepareToStop | HangChanged | JobDone
 
 _FIRST_PROBE = 1 << (NUMBER_BITS - 1)
 """The transferee's probes use the upper half of an incarnation's numbers, so the candidate ignores their replies."""
@@ -59,6 +60,7 @@ class Transferee(Observing):
         # Acceptors that have replied since the leader asked.
         self._answered_by: set[str] = set()
         self._is_stopping = False
+        self._is_hung = False
         self._priority = context.priority
         self._window_slots = context.settings.window_slots
         # The ballot of the leader whose priority is lower than this node's.
@@ -98,6 +100,11 @@ class Transferee(Observing):
             case PrepareToStop():
                 self._is_stopping = True
                 return NOTHING
+            case HangChanged():
+                self._is_hung = message.is_hung
+                self._requested_by = ZERO
+                self._heartbeat_count = 0
+                return NOTHING
             case _:
                 assert_never(message)
 
@@ -106,7 +113,7 @@ class Transferee(Observing):
         return source != self._node and ballot.node == source
 
     def _may_take_over(self, source: str, ballot: Ballot) -> bool:
-        can_lead = self._priority > 0 and not self._is_stopping
+        can_lead = self._priority > 0 and not self._is_stopping and not self._is_hung
         return can_lead and self._is_other_leader(source, ballot)
 
     def _asked_ready(self, source: str, message: AskReady) -> Effects:

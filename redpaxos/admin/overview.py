@@ -214,6 +214,8 @@ def _blocking_state(report: Report) -> str:
     """Return one word for what prevents a node from participating, or an empty string."""
     if report.stalled_actors:
         return "stalled"
+    if report.is_hung:
+        return "hung"
     if report.silent_actors:
         return "starting"
     if report.awaits_admission:

@@ -76,7 +76,13 @@ def test_all_fields_are_json_and_an_alias_has_the_value_of_its_setting(alias, na
 
 def test_settings_that_release_7_has_pickled_keep_their_values():
     settings = Settings(retention_entries=4)
-    assert Settings(*settings.as_dict().values(), *[msgspec.UNSET] * len(SETTINGS)) == settings
+    values = [value for name, value in settings.as_dict().items() if name != "hung_actor_seconds"]
+    assert Settings(*values, *[msgspec.UNSET] * len(SETTINGS)) == settings
+
+
+def test_a_pickle_keeps_a_setting_that_release_7_lacks():
+    settings = Settings(retention_entries=4, hung_actor_seconds=3)
+    assert pickle.loads(pickle.dumps(settings)) == settings  # noqa: S301
 
 
 def test_input_loses_its_aliases_and_output_gains_them():

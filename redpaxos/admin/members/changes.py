@@ -121,7 +121,7 @@ def reported_members(reports: Reports, where: str = "") -> Membership:
 
 def voters(reports: Reports) -> set[str]:
     """Return the nodes whose acceptors vote. A node that is receiving its state will restart, and does not count."""
-    return {report.node for report in reports if report.admitted and not report.lacks_state}
+    return {report.node for report in reports if report.admitted and not (report.lacks_state or report.is_hung)}
 
 
 def member_states(members: Membership, reports: Reports) -> dict[str, str]:
@@ -138,6 +138,8 @@ def _state(report: Report, members: Membership) -> str:
         return "counts other members"
     if report.awaits_admission:
         return copying(report) if members.number else "waits for the first start"
+    if report.is_hung:
+        return "is hung"
     if report.refreshing:
         return "refreshes its votes"
     return "leads" if report.leads else "votes"

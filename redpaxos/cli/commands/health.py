@@ -45,6 +45,8 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
     requires a leader and a quorum, has no unfinished restore, and has one log on all nodes. Nothing is written. With
     -o json, prints the fields cluster, healthy, full, read_seconds and line.
 
+    A cluster is also unhealthy if its leader is hung, or if hung acceptors leave it without a quorum.
+
     A cluster that has reached its quota is reported as full. It exits with 0, so that a probe does not take it out of
     service while keys have to be deleted.
 
@@ -65,7 +67,9 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
                 line = str(error)
             verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
         is_full = verdict.is_full
-        is_healthy = seconds is not None and not (verdict.is_half_restored or verdict.log_conflict)
+        # Reads succeed in spite of these faults.
+        has_fault = verdict.is_half_restored or verdict.log_conflict or verdict.is_blocked_by_hang
+        is_healthy = seconds is not None and not has_fault
         # If the read failed although the reports show no fault, the read's error is the only explanation.
         if is_healthy or verdict.healthy:
             notes = (verdict.full_warning, line, *verdict.absences(), verdict.redundancy_warning())

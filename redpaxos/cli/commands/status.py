@@ -32,6 +32,7 @@ _COLOURS = {
     "restoring": "yellow",
     "voting": "yellow",
     "stalled": "red",
+    "hung": "red",
     "no answer": "red",
 }
 
@@ -54,10 +55,11 @@ def status(
     """Show the state of every node and of the cluster.
 
     Exits with 4 if there is no leader, no quorum of acceptors responds, nodes disagree on the membership or the log, or
-    a restore is unfinished. A full cluster is reported as such, but exits with 0.
+    a restore is unfinished. A hung leader or acceptor does not count. A full cluster is reported as such, but exits
+    with 0.
 
     With --check, exits with 4 if the node does not respond, is partitioned from the others, has not been admitted yet,
-    or is still catching up.
+    is still catching up, or is a hung proposer or acceptor.
     """
     if watch and (check or node):
         raise click.UsageError("--watch shows the whole cluster: omit --check and --node")

@@ -2,7 +2,7 @@
 const PAUSE_MILLISECONDS = 1000;
 const ROW_COUNT = 25;
 const SAMPLE_COUNT = 60;
-const STATE_TONES = { leads: "good", follows: "plain", "no answer": "bad", stalled: "bad" };
+const STATE_TONES = { leads: "good", follows: "plain", "no answer": "bad", stalled: "bad", hung: "bad" };
 const SERVER_TONES = { carries: "good", standby: "plain", unreachable: "bad" };
 const COUNT_TONES = { damaged: "bad", repaired: "warn", parked: "warn" };
 // How the values of /overview are displayed.
