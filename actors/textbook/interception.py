@@ -132,8 +132,8 @@ class _DivertingCycle(Cycle):
             super()._dispatch(group, source, message)
             return
         deliver = partial(self._requeue, (group, source, message, self._suspicions[source]))
-        receipt = messages.Receipt(self._interceptor, _MESSAGE_BYTES + messages.value_bytes(message), deliver)
-        self._interceptor.inbox.put_from_network(messages.public_message(group, source, message, receipt))
+        receipt = messages.Receipt(self._interceptor, _MESSAGE_BYTES + messages.value_bytes(message), deliver, message)
+        self._interceptor.inbox.put_from_network(messages.public_message(group, source, receipt))
 
     def _requeue(self, returned: tuple[str, str, Message, int]) -> None:
         """Queue a message for the next event loop iteration. Any thread may call this."""
