@@ -324,7 +324,7 @@ def test_a_backup_with_a_quorum_has_the_erasure_or_fails_if_its_node_has_lost_it
 
 
 def test_a_reader_leaves_the_nearest_node_if_that_node_keeps_waiting_for_an_erasure(missed_erasure, monkeypatch):
-    is_behind = property(lambda barrier: not barrier.erasures.count, lambda *_: None)
+    is_behind = property(lambda barrier: not barrier.erased_end, lambda *_: None)
     monkeypatch.setattr(ErasureBarrier, "is_behind", is_behind, raising=False)
     monkeypatch.setattr("redpaxos.rpc.reads.answers", lambda proposer, _: proposer.node == missed_erasure.behind)
     monkeypatch.setattr("redpaxos.rpc.reads.PAGE_SECONDS", 0.2)
