@@ -18,7 +18,8 @@ from tests.helpers.servers import RedisServer, ServerError, server_of_the_wheel
 
 _WAITAOF_VERSION = (7, 2)
 # Waits until the primary and one replica have synced, which is a quorum. The reply has the two counts.
-_WAIT = command(b"WAITAOF", b"1", b"1", b"0")
+# WAIT comes first, because otherwise a replica gets WAITAOF's question together with the writes, and answers too early.
+_WAIT = command(b"WAIT", b"1", b"0") + command(b"WAITAOF", b"1", b"1", b"0")
 _WAIT_REPLIES = (b"*2\r\n:1\r\n:1\r\n", b"*2\r\n:1\r\n:2\r\n")
 # WAITAOF blocks its connection, so several connections alternate.
 _CONNECTION_COUNT = 2
@@ -94,10 +95,11 @@ class StreamsLog:
         if load.value_count > 1:
             further = command(b"XADD", b"log", b"*", *value) * (load.value_count - 1)
             template = command(b"MULTI") + template + further + command(b"EXEC")
-        share_count = load.request_count // _CONNECTION_COUNT
+        connection_count = min(_CONNECTION_COUNT, load.request_count)
+        share_count = load.request_count // connection_count
         sent_count = 0
         with ExitStack() as stack:
-            idle = [stack.enter_context(open_connection(self._primary.url)) for _ in range(_CONNECTION_COUNT)]
+            idle = [stack.enter_context(open_connection(self._primary.url)) for _ in range(connection_count)]
             nudging = stack.enter_context(open_connection(self._primary.url))
             waiting: deque[socket.socket] = deque()
             while True:
