@@ -1,4 +1,4 @@
-"""A trim, a backup and a restore with one process for each role, while a publisher keeps retrying."""
+"""A trim, a backup and a restore with one node or actor for each role, while a publisher keeps retrying."""
 
 import json
 from concurrent.futures import ThreadPoolExecutor
@@ -12,7 +12,7 @@ from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.admin.health import Health
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import LAYOUTS, Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 
@@ -21,11 +21,11 @@ PADDING = "x" * 10_000
 
 
 @contextmanager
-def separate_roles(server, directory):
+def separate_roles(server, directory, layout):
     """Yield a cluster, a client, and a function that publishes a proposal and returns its reply, if any."""
-    name = directory.name
-    with Cluster(server, directory, ("a1", "a2", "a3"), name) as nodes, nodes.client() as client:
-        nodes.start(roles="acceptor")
+    name = f"{directory.name}-{layout}"
+    with Cluster(server, directory, ("a1", "a2", "a3"), name, layout=layout) as nodes, nodes.client() as client:
+        nodes.start(*nodes.members, roles="acceptor")
         nodes.start("p1", "p2", roles="proposer")
         nodes.start("l1", roles="learner")
         nodes.leader(client)
@@ -74,17 +74,18 @@ def require_closed(client, publish):
     assert "to abandon it" in Health(client.status()).line
 
 
-def test_a_publisher_retries_through_an_interrupted_restore_and_a_new_leader(redis_server, tmp_path):
-    with separate_roles(redis_server, tmp_path / "old") as (_, client, publish):
+@pytest.mark.parametrize("layout", LAYOUTS)
+def test_a_publisher_retries_through_an_interrupted_restore_and_a_new_leader(redis_server, tmp_path, layout):
+    with separate_roles(redis_server, tmp_path / "old", layout) as (nodes, client, publish):
         for number in range(1, COUNT + 1):
             eventually(lambda number=number: publish(number).get("revision") == number)
         client.decide("colour", "blue", timeout=30)
         client.kv.put("key", "saved", timeout=30)
         client.trim(11, timeout=30)
-        take_backup(client, "old", tmp_path / "saved", timeout=30)
+        take_backup(client, nodes.name, tmp_path / "saved", timeout=30)
 
     with (
-        separate_roles(redis_server, tmp_path / "new") as (nodes, client, publish),
+        separate_roles(redis_server, tmp_path / "new", layout) as (nodes, client, publish),
         (tmp_path / "saved").open("rb") as file,
     ):
         backup = BackupFile(file)

@@ -1,4 +1,7 @@
-"""A cluster of each earlier release is upgraded under load, and clients of all earlier releases keep working."""
+"""A cluster of each earlier release is upgraded under load, and clients of all earlier releases keep working.
+
+The cluster consists of three nodes, or of six actor processes.
+"""
 
 from contextlib import ExitStack
 from functools import partial
@@ -13,12 +16,21 @@ from redpaxos.client import Client
 from redpaxos.paxos.releases import CONSUMER_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE, store_format
 from tests.compatibility.consuming import consuming
-from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.cluster import ACTORS, NODES, Cluster, eventually
 from tests.helpers.load import Load, working
 from tests.helpers.member_changes import run
 from tests.helpers.releases import EARLIER, OldClient, OldClientError, Release
 
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
+
+# Earlier actors have no data directory, and cannot join those of other processes.
+FIRST_ACTOR_RELEASE = 7
+CLUSTERS = [
+    pytest.param((layout, number), id=f"{layout}-{number}", marks=() if number == EARLIER[-1] else pytest.mark.prove)
+    for layout, first in ((NODES, 1), (ACTORS, FIRST_ACTOR_RELEASE))
+    for number in EARLIER
+    if number >= first
+]
 
 # What an old client starts before the upgrade, and still has after finalization.
 BEGIN = """
@@ -59,15 +71,14 @@ def use(old):
         yield True
 
 
-@pytest.fixture(
-    scope="module", params=[*(pytest.param(number, marks=pytest.mark.prove) for number in EARLIER[:-1]), EARLIER[-1]]
-)
+@pytest.fixture(scope="module", params=CLUSTERS)
 def upgraded(request, redis_server, tmp_path_factory, releases):
-    """Replace each node under load, and roll one back in between.
+    """Replace each process under load, and roll each role back once in between.
 
     A consumer runs throughout, or from finalization on if the former release has no consumers.
     """
-    former = releases[request.param]
+    layout, former_number = request.param
+    former = releases[former_number]
 
     def restart(node, release=None):
         assert cluster.terminate(node) == 0
@@ -77,13 +88,17 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
 
     with ExitStack() as stack:
         cluster = stack.enter_context(
-            Cluster(redis_server, tmp_path_factory.mktemp("nodes"), name=f"upgraded-{former.number}")
+            Cluster(redis_server, tmp_path_factory.mktemp("nodes"), name=f"{layout}-{former.number}", layout=layout)
         )
+        leader = cluster.proposers[0]
+        # Member n1 is upgraded last, because finalization waits for a member even while it is down.
+        rolled_back = ("n1",) if layout == NODES else (leader, "l1", "n1")
         client = stack.enter_context(cluster.client())
         cluster.start(release=former)
         old_clients = {number: stack.enter_context(release.client(cluster)) for number, release in releases.items()}
         eventually(lambda: client.propose("first", id="first"), 60)
         eventually(lambda: Health(client.status(timeout=20)).release == former.number)
+        eventually(lambda: len(client.status(timeout=0.5)) == 6)
         for number, old in old_clients.items():
             old(BEGIN, name=f"old-{number}", read=0)
         load = Load(client)
@@ -95,13 +110,16 @@ def upgraded(request, redis_server, tmp_path_factory, releases):
             if former.number >= CONSUMER_RELEASE:
                 workers.enter_context(consumer)
             await_more(3)
-            restart("n1")
-            restart("n2")
+            for node in (*rolled_back, "n2"):
+                restart(node)
             # The node that is rolled back has led with the new code.
-            eventually(lambda: client.transfer_lead("n1"))
+            eventually(lambda: client.transfer_lead(leader))
             await_more(3)
-            restart("n1", former)
-            restart("n3")
+            for node in rolled_back:
+                restart(node, former)
+            for node in cluster.roles:
+                if node not in ("n1", "n2"):
+                    restart(node)
             plan = f"will finalize the upgrade to 0.{RELEASE} when n1 is upgraded"
             waiting = f"the cluster version is 0.{former.number}, and {plan}"
             eventually(lambda: Health(client.status(timeout=20)).release_line() == waiting)
@@ -140,7 +158,10 @@ def test_an_old_client_that_starts_after_finalization_works(upgraded, releases, 
         assert old("with client.lock(name) as lock: token = lock.token\ntoken") > written
         assert old("client.propose('first', id='first', timeout=20).revision") == 1
         assert old("client.decide('kept', 1, timeout=20).value") == 1
-        assert old("len(client.status(timeout=20))") == 6
+        if upgraded.cluster.layout == NODES:
+            assert old("len(client.status(timeout=20))") == 6
+        else:  # status() waits only briefly for processes that are not members.
+            eventually(lambda: old("len(client.status(timeout=20))") == 6)
 
 
 def test_the_log_is_trimmed_and_decrees_are_forgotten_also_for_clients_of_release_1(upgraded):
@@ -161,7 +182,7 @@ def test_the_log_is_trimmed_and_decrees_are_forgotten_also_for_clients_of_releas
         client.forget("never decided")
 
     assert run(cluster, "log trim --before 3") == (0, "the log begins at revision 3")
-    eventually(lambda: {client.first_revision(node=node) for node in MEMBERS} == {3})
+    eventually(lambda: {client.first_revision(node=node) for node in cluster.replicas} == {3})
     with pytest.raises(redpaxos.TrimmedError, match="begins at revision 3"):
         next(client.log())
     with pytest.raises(redpaxos.RejectedError, match="cannot begin at revision 999999"):

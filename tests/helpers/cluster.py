@@ -1,4 +1,8 @@
-"""Real nodes for tests and benchmarks: processes started from the CLI, with their own disks and a real server."""
+"""Real nodes for tests and benchmarks: processes started from the CLI, with their own disks and a real server.
+
+A cluster has one of two layouts. With NODES, each member is a `redpaxos node run` with all roles. With ACTORS, each
+process is a `redpaxos actor run`: the members are acceptors, p1 and p2 are proposers, and l1 is a learner.
+"""
 
 import os
 import resource
@@ -24,6 +28,13 @@ from tests.helpers.servers import RedisServer, freeze
 
 DEADLINE_SECONDS = 20.0
 MEMBERS = ("n1", "n2", "n3")
+NODES = "nodes"
+ACTORS = "actors"
+LAYOUTS = (NODES, ACTORS)
+_ALL_ROLES = "acceptor,proposer,learner"
+# The actors of earlier releases run in a program.
+_ACTOR_COMMAND_RELEASE = 11
+_ACTOR_PROGRAM = Path(__file__).with_name("actor_program.py")
 _PAUSE = threading.Event()
 
 
@@ -31,6 +42,13 @@ class Connect(Protocol):
     """The type of redpaxos.connect() and its replacements."""
 
     def __call__(self, url: str, *, cluster: str) -> Client: ...
+
+
+def roles_in(layout: str, members: Iterable[str]) -> dict[str, str]:
+    """Return the roles of each process of a layout, by name."""
+    if layout == NODES:
+        return dict.fromkeys(members, _ALL_ROLES)
+    return dict.fromkeys(members, "acceptor") | {"p1": "proposer", "p2": "proposer", "l1": "learner"}
 
 
 class Cluster:
@@ -47,7 +65,9 @@ class Cluster:
         inside: Callable[[str], Sequence[str]] = lambda node: (),
         connect: Connect = redpaxos.connect,
         forks: bool = True,
+        layout: str = NODES,
     ) -> None:
+        self.layout = layout
         self.server = server
         # The server's URL for the nodes, if they do not use its Unix socket.
         self.url = url or server.unix_url
@@ -73,6 +93,26 @@ class Cluster:
     def __exit__(self, *error: object) -> None:
         self.close()
 
+    @property
+    def roles(self) -> dict[str, str]:
+        """The roles of each process of the layout, by name."""
+        return roles_in(self.layout, self.members)
+
+    @property
+    def proposers(self) -> tuple[str, ...]:
+        """The processes of the layout that can lead."""
+        return tuple(node for node, roles in self.roles.items() if "proposer" in roles)
+
+    @property
+    def replicas(self) -> tuple[str, ...]:
+        """The processes of the layout that have the log."""
+        return tuple(node for node, roles in self.roles.items() if roles != "acceptor")
+
+    def can_continue_without(self, nodes: Iterable[str]) -> bool:
+        """Return whether the other processes include a proposer and a majority of the members."""
+        others = self.roles.keys() - set(nodes)
+        return 2 * len(others.intersection(self.members)) > len(self.members) and not others.isdisjoint(self.proposers)
+
     def close(self) -> None:
         """Kill the nodes that are still running."""
         self.kill(*self._processes)
@@ -80,18 +120,28 @@ class Cluster:
     def start(
         self,
         *nodes: str,
-        roles: str = "acceptor,proposer,learner",
+        roles: str = "",
         options: Sequence[str] = (),
         release: Release | None = None,
     ) -> None:
-        """Start these nodes, or all members, with the code of this release or of an earlier one."""
-        for node in nodes or self.members:
-            command = ["node", "run", node, "--cluster", self.name, "--redis", self.url]
+        """Start these nodes, or the whole layout, with the code of this release or of an earlier one.
+
+        `roles` replaces those of the layout. For an actor, it is one role or `MODULE:CLASS`.
+        """
+        for node in nodes or self.roles:
+            own_roles = roles or self.roles.get(node, _ALL_ROLES)
+            if self.layout == ACTORS:
+                command = ["actor", "run", own_roles, node]
+            else:
+                command = ["node", "run", node, "--roles", own_roles]
+            command += ["--cluster", self.name, "--redis", self.url]
             if "--members" not in options:
                 command += ["--members", ",".join(self.members)]
-            command += ["--roles", roles, "--data-dir", str(self.data_directory(node)), *self._options, *options]
+            command += ["--data-dir", str(self.data_directory(node)), *self._options, *options]
             prefix = [*self.inside(node), *(release.prefix if release else ())]
             program = [*prefix, self.python, "-m", "redpaxos", *command]
+            if self.layout == ACTORS and release and release.number < _ACTOR_COMMAND_RELEASE:
+                program = [*prefix, self.python, str(_ACTOR_PROGRAM), *command[2:]]
             start = partial(Fork, command) if self._forks and not prefix else partial(start_child, program)
             with self.log(node).open("ab") as log:
                 self._processes[node] = start(log.fileno())
@@ -169,7 +219,7 @@ class Cluster:
         return self.connect(self.server.unix_url, cluster=self.name)
 
     def start_and_settle(self, client: Client) -> str:
-        """Start all members, and return the leader."""
+        """Start the whole layout, and return the leader."""
         self.start()
         self.settle(client)
         return self.leader(client)
@@ -198,8 +248,8 @@ class Cluster:
         eventually(lambda: client.propose("settled", timeout=2.0))
 
     def logs(self, client: Client, nodes: Iterable[str] = ()) -> list[list[Decision]]:
-        """Return the logs of these nodes, or of all running nodes, once each has caught up with the longest."""
-        names = tuple(nodes) or tuple(self._processes)
+        """Return the logs of these nodes, or of all running replicas, once each has caught up with the longest."""
+        names = tuple(nodes) or tuple(node for node in self._processes if self.roles.get(node) != "acceptor")
         end = max(client.end_revision(node=node) for node in names)
         for node in names:
             eventually(lambda node=node: client.end_revision(node=node) >= end)

@@ -1,4 +1,4 @@
-"""Overlapping and killed backup commands, beside a writer, retention, and nodes of two releases that are killed."""
+"""Overlapping and killed backup commands, beside a writer, retention, and killed nodes or actors of two releases."""
 
 import random
 import subprocess
@@ -9,7 +9,7 @@ import pytest
 
 from redpaxos.admin.backup.chain import open_backup
 from tests.helpers.backup_checker import Payments
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import ACTORS, NODES, Cluster, eventually
 from tests.helpers.retention import NO_WINDOW, PURGING
 
 pytestmark = [pytest.mark.prove, pytest.mark.server, pytest.mark.processes, pytest.mark.timeout(600)]
@@ -17,7 +17,14 @@ pytestmark = [pytest.mark.prove, pytest.mark.server, pytest.mark.processes, pyte
 RETAINED_COUNT = 300
 
 
-def test_every_file_in_the_directory_equals_the_cluster_at_its_moment(redis_server, releases, tmp_path):
+@pytest.mark.parametrize(
+    ("layout", "upgraded", "victims"),
+    [(NODES, ("n1",), ("n1", "n2", "n1", "n3")), (ACTORS, ("n1", "p1", "l1"), ("p1", "p2", "l1", "n1"))],
+    ids=[NODES, ACTORS],
+)
+def test_every_file_in_the_directory_equals_the_cluster_at_its_moment(
+    redis_server, releases, tmp_path, *, layout, upgraded, victims
+):
     def back_up(*options):
         address = ["--cluster", cluster.name, "--redis", cluster.url]
         return subprocess.Popen([sys.executable, "-m", "redpaxos", "backup", folder, "--keep", "2", *address, *options])
@@ -25,15 +32,15 @@ def test_every_file_in_the_directory_equals_the_cluster_at_its_moment(redis_serv
     choose = random.Random(0)
     folder = tmp_path / "backups"
     folder.mkdir()
-    versions = {"n1": None, "n2": releases[9], "n3": releases[9]}
-    with Cluster(redis_server, tmp_path, name="faulty-backups") as cluster, cluster.client() as client:
+    with Cluster(redis_server, tmp_path, name=f"faulty-{layout}", layout=layout) as cluster, cluster.client() as client:
+        versions = {node: None if node in upgraded else releases[9] for node in cluster.roles}
         cluster.configure(retention_entries=RETAINED_COUNT, **PURGING, **NO_WINDOW)
         for node, release in versions.items():
             cluster.start(node, release=release)
         cluster.leader(client)
         payments = Payments(client, RETAINED_COUNT)
         payments.append(RETAINED_COUNT // 2)
-        for victim in ("n1", "n2", "n1", "n3"):
+        for victim in victims:
             with payments.running():
                 commands = [back_up(), back_up("--incremental"), back_up("--incremental")]
                 eventually(lambda each=commands[0]: any(folder.glob(".*/.*")) or each.poll() is not None, 120)
@@ -43,7 +50,8 @@ def test_every_file_in_the_directory_equals_the_cluster_at_its_moment(redis_serv
                 assert {command.wait() for command in commands} <= {0, 4, -9}
                 assert [back_up("--incremental").wait() for _ in range(2)] == [0, 0]
             cluster.start(victim, release=versions[victim])
-            client.kv.get("position", node=victim, timeout=120)
+            for node in cluster.replicas:
+                client.kv.get("position", node=node, timeout=120)
             assert any(folder.glob("*.increment"))
             for path in folder.glob(f"{cluster.name}-*"):
                 with path.open("rb") as file:
