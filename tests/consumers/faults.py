@@ -24,7 +24,7 @@ import redpaxos.asyncio
 from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.consumers.failures import is_safe_to_repeat
 from tests.consumers.checker import Call, calls_of, entries_of, problems_of
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import LAYOUTS, NODES, Cluster, eventually
 from tests.helpers.parts import Ended, parse_arguments, spans, work_off
 from tests.helpers.servers import RedisServer, freeze
 
@@ -89,13 +89,13 @@ def work(url, path, is_async, options):
 
 
 class Run:
-    def __init__(self, held, seed, kinds):
+    def __init__(self, held, seed, kinds, layout):
         self.held, self.chance = held, Random(seed)
         self.kinds, self.running_counts = cycle(kinds), {}
         directory = Path(held.enter_context(TemporaryDirectory()))
         self.ledger = directory / "calls"
         self.server = held.enter_context(RedisServer())
-        self.cluster = held.enter_context(Cluster(self.server, directory))
+        self.cluster = held.enter_context(Cluster(self.server, directory, layout=layout))
         self.cluster.configure(retention_entries=100)
         self.cluster.start()
         self.client = held.enter_context(redpaxos.connect(self.server.unix_url, cluster="test", timeout=120))
@@ -166,11 +166,11 @@ class Run:
         return [Call(float(row[0]), float(row[1]), int(row[2]), row[3], int(row[4])) for row in rows]
 
 
-def part(seed, entry_count):
+def part(seed, entry_count, layout=NODES):
     batch_count = max(5, math.ceil(entry_count / len(FAULTS) / 1000))  # A smaller backlog is gone before its fault.
     last_version = 5 * batch_count * len(FAULTS)
     with ExitStack() as held:
-        run = Run(held, seed, KINDS if seed % 2 else [(False, {})])
+        run = Run(held, seed, KINDS if seed % 2 else [(False, {})], layout)
         try:
             for fault in run.chance.sample(FAULTS, len(FAULTS)):
                 run.await_workers(run.workers)
@@ -195,9 +195,11 @@ def part(seed, entry_count):
 
 
 if __name__ == "__main__":
-    arguments = parse_arguments(ArgumentParser(description=__doc__), 100_000)
+    parser = ArgumentParser(description=__doc__)
+    parser.add_argument("--layout", choices=LAYOUTS, default=NODES)
+    arguments = parse_arguments(parser, 100_000)
     parts = {
-        f"seed {seed}": partial(part, seed, end - first)
+        f"{arguments.layout}, seed {seed}": partial(part, seed, end - first, arguments.layout)
         for seed, (first, end) in enumerate(spans(arguments.count, 100_000), arguments.seed)
     }
     sys.exit(bool(work_off(parts, arguments.kept, in_turn=True)))

@@ -16,6 +16,9 @@ The scenarios are:
 - `redis`: Redis is killed, flushed, frozen or unreachable. It needs root.
 - `network`: Packets are lost, delayed or reordered. It needs root.
 - `soak`: Mixed faults for hours, during which memory must grow by less than a quarter. It needs root.
+
+With `--layout actors`, each acceptor, two proposers and a learner run as actor processes. That works for `kills`,
+`crowd`, `disks`, `full-disks`, `redis` and `network`.
 """
 
 import logging
@@ -25,15 +28,18 @@ from functools import partial
 from pathlib import Path
 from tempfile import mkdtemp
 
+from tests.helpers.cluster import ACTORS, LAYOUTS, NODES
 from tests.helpers.parts import Ended, parse_arguments, spans, work_off
 from tests.verification.nemesis.engines import ENGINES
 
 
-def play(engine: str, number: int, seed: int, count: int) -> Ended:
+def play(engine: str, number: int, seed: int, count: int, layout: str = NODES) -> Ended:
     """Play one round of an engine."""
+    play_round = ENGINES[engine].play_on_actors if layout == ACTORS else ENGINES[engine].play
+    assert play_round is not None
     directory = Path(mkdtemp(prefix="nemesis-"))
     try:
-        done = ENGINES[engine].play(number, seed, directory, count)
+        done = play_round(number, seed, directory, count)
     except AssertionError as error:
         return Ended(f"{str(error).strip()}; everything is kept in {directory}", is_wrong=True)
     shutil.rmtree(directory)
@@ -51,11 +57,14 @@ def main() -> int:
         formatter_class=RawDescriptionHelpFormatter,
     )
     parser.add_argument("engine", choices=ENGINES)
+    parser.add_argument("--layout", choices=LAYOUTS, default=NODES)
     given = parse_arguments(parser, 20)
     name, seed = given.engine, given.seed
+    if given.layout == ACTORS and ENGINES[name].play_on_actors is None:
+        parser.error(f"{name} runs only on nodes")
     parts = {
-        f"{name} {first + 1:,} to {end:,}, seed {seed + number}": partial(
-            play, name, number, seed + number, end - first
+        f"{name} {first + 1:,} to {end:,} on {given.layout}, seed {seed + number}": partial(
+            play, name, number, seed + number, end - first, given.layout
         )
         for number, (first, end) in enumerate(spans(given.count, ENGINES[name].round_size))
     }

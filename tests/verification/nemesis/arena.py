@@ -14,7 +14,7 @@ from msgspec import Struct, field
 from redpaxos.client import Client
 from redpaxos.kv import Change
 from redpaxos.simulation.linearizability.history import Operation
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import NODES, Cluster, eventually, roles_in
 from tests.helpers.servers import RedisServer
 from tests.verification.nemesis.company import PLAYER, Chronicle, Company
 from tests.verification.nemesis.hosts import Hosts
@@ -74,12 +74,16 @@ class Arena:
         directory: Path,
         *,
         node_count: int = 3,
+        layout: str = NODES,
         client_count: int = 2,
         apart: bool = False,
         client_module: str = PLAYER,
     ) -> None:
-        self.round = Round(engine, seed, node_count)
         self.members = tuple(f"n{number}" for number in range(1, node_count + 1))
+        # The members, and any proposers and learners that run on their own.
+        self.nodes = tuple(roles_in(layout, self.members))
+        self.round = Round(engine, seed, len(self.nodes))
+        self._layout = layout
         self.clients = tuple(f"c{number}" for number in range(1, client_count + 1))
         # Names are never reused.
         self._client_count = client_count
@@ -98,16 +102,18 @@ class Arena:
     def __enter__(self) -> "Arena":
         with ExitStack() as parts:
             if self._apart:
-                self.hosts = parts.enter_context(Hosts([REDIS, *self.members, *self.clients]))
+                self.hosts = parts.enter_context(Hosts([REDIS, *self.nodes, *self.clients]))
                 place = {"address": self.hosts.address(REDIS), "inside": self.hosts.inside(REDIS)}
                 self.server = parts.enter_context(RedisServer("--protected-mode", "no", **place))  # type: ignore[arg-type]
             else:
                 self.server = parts.enter_context(RedisServer())
             self.cluster = parts.enter_context(
-                Cluster(self.server, self._directory, self.members, url=self.url, inside=self._inside)
+                Cluster(
+                    self.server, self._directory, self.members, url=self.url, inside=self._inside, layout=self._layout
+                )
             )
             self.company = parts.enter_context(
-                Company(self.cluster.name, self.members, self.round.seed, self._directory, self._client_module)
+                Company(self.cluster.name, self.cluster.replicas, self.round.seed, self._directory, self._client_module)
             )
             self.client: Client = parts.enter_context(self.cluster.client())
             self.cluster.start()
@@ -149,7 +155,7 @@ class Arena:
         """Wait until every node responds. Only then can the cluster tolerate another fault."""
 
         def answer() -> None:
-            assert {report["node"] for report in self.client.status(timeout=2.0)} == set(self.members)
+            assert {report["node"] for report in self.client.status(timeout=2.0)} == set(self.nodes)
 
         eventually(answer)
 
@@ -218,13 +224,13 @@ def victims_of(arena: Arena, who: str, chance: Random) -> list[str]:
     """The nodes that are meant by `leader`, `follower`, `two`, `minority` or `all`."""
     match who:
         case "all":
-            return list(arena.members)
+            return list(arena.nodes)
         case "two":
-            return chance.sample(arena.members, 2)
+            return chance.sample(arena.nodes, 2)
         case "minority":
             return chance.sample(arena.members, (len(arena.members) - 1) // 2)
         case "leader":
             return [arena.leader()]
         case _:
             leader = arena.leader()
-            return [chance.choice([node for node in arena.members if node != leader])]
+            return [chance.choice([node for node in arena.nodes if node != leader])]

@@ -10,6 +10,7 @@ from typing import NamedTuple
 import click
 
 from redpaxos.simulation.runs.campaign import core_count
+from tests.helpers.cluster import ACTORS
 from tests.verification.nemesis.arena import Fault, Round
 from tests.verification.nemesis.disk_faults import (
     FAILURES,
@@ -44,6 +45,8 @@ class Engine(NamedTuple):
     play: Play
     round_size: int
     unit: str
+    # Plays a round on actor processes, if the engine supports them.
+    play_on_actors: Play | None = None
 
 
 def positions_round(number: int, seed: int, directory: Path, count: int) -> Round:
@@ -85,6 +88,10 @@ def _on_cluster(play: Callable[[int, int, Path, int], Round]) -> Play:
     return lambda number, seed, directory, count: play(seed, count, directory, 5 if number % 2 else 3)
 
 
+def _on_both_layouts(play: Callable[..., Round], round_size: int, unit: str) -> Engine:
+    return Engine(_on_cluster(play), round_size, unit, _on_cluster(partial(play, layout=ACTORS)))
+
+
 def _soak(number: int, seed: int, directory: Path, minutes: int) -> Round:
     done = soak_round(seed, minutes, directory, report=click.echo)
     check_memory(done)
@@ -92,19 +99,19 @@ def _soak(number: int, seed: int, directory: Path, minutes: int) -> Round:
 
 
 ENGINES = {
-    "kills": Engine(_on_cluster(kill_round), 40, "nodes killed with kill -9"),
-    "crowd": Engine(_on_cluster(crowd_round), 60_000, "writes, hundreds at a time, while nodes are killed"),
-    "redis": Engine(_on_cluster(redis_round), 5, "times each fault of the server"),
-    "network": Engine(_on_cluster(network_round), 5, "times each fault of a host's network"),
+    "kills": _on_both_layouts(kill_round, 40, "nodes killed with kill -9"),
+    "crowd": _on_both_layouts(crowd_round, 60_000, "writes, hundreds at a time, while nodes are killed"),
+    "redis": _on_both_layouts(redis_round, 5, "times each fault of the server"),
+    "network": _on_both_layouts(network_round, 5, "times each fault of a host's network"),
     "positions": Engine(
         positions_round, _POSITIONS_A_ROUND, "system calls, drawn, at which a disk fails or the node is killed"
     ),
     "each-position": Engine(
         each_position_round, _CALLS_A_ROUND, "system calls, in their order, that fail with EIO and with ENOSPC"
     ),
-    "disks": Engine(_on_cluster(failing_disk_round), 6, "nodes whose disk fails"),
-    "full-disks": Engine(
-        _on_cluster(lambda seed, _, *place: full_disk_round(seed, *place)), 1, "nodes whose disk fills up"
+    "disks": _on_both_layouts(failing_disk_round, 6, "nodes whose disk fails"),
+    "full-disks": _on_both_layouts(
+        lambda seed, _, *place, **options: full_disk_round(seed, *place, **options), 1, "nodes whose disk fills up"
     ),
     "volumes": Engine(_on_cluster(volumes_round), 1, "times each that volumes are reverted, cloned, moved and emptied"),
     "namesakes": Engine(_on_cluster(duplicate_nodes_round), 1, "times each that other nodes have the members' names"),

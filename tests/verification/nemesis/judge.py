@@ -75,7 +75,7 @@ def gather(
 ) -> Evidence:
     """Read everything back, except for the changes from `first_revision` on that were already read."""
     require_healthy(cluster)
-    logs = dict(zip(cluster.members, cluster.logs(client), strict=True))
+    logs = dict(zip(cluster.replicas, cluster.logs(client, cluster.replicas), strict=True))
     return Evidence(
         history=history,
         logs={node: [(one.revision, one.id, str(one.value)) for one in log] for node, log in logs.items()},
@@ -83,7 +83,7 @@ def gather(
         # Claims to locks may go at any moment, with the client that made them.
         items={
             node: [one for one in client.kv.items(node=node, timeout=_READ_SECONDS) if not is_claim(one)]
-            for node in cluster.members
+            for node in cluster.replicas
         },
         decrees=dict(_decrees(client, history)),
         first_revision=first_revision,

@@ -3,6 +3,7 @@
 from pathlib import Path
 from random import Random
 
+from tests.helpers.cluster import NODES
 from tests.verification.nemesis.arena import Arena, Round, victims_of
 from tests.verification.nemesis.crowd import Crowds
 
@@ -14,13 +15,18 @@ _BETWEEN = 30
 WHO = ("leader", "follower", "two", "leader", "all")
 
 
-def kill_round(seed: int, kill_count: int, directory: Path, node_count: int = 3) -> Round:
+def kill_round(seed: int, kill_count: int, directory: Path, node_count: int = 3, layout: str = NODES) -> Round:
     """Kill at least `kill_count` nodes with SIGKILL, freeze some in between, and finally kill all."""
     chance = Random(seed)
     with Arena(
-        "kills", seed, directory, node_count=node_count, client_module="tests.verification.nemesis.publishers"
+        "kills",
+        seed,
+        directory,
+        node_count=node_count,
+        layout=layout,
+        client_module="tests.verification.nemesis.publishers",
     ) as arena:
-        killed, turn = node_count, 0
+        killed, turn = len(arena.nodes), 0
         while killed < kill_count:
             arena.chronicle.await_more(_BETWEEN, BACK_AFTER_KILL_SECONDS)
             killed += len(_kill(arena, WHO[turn % len(WHO)], chance))
@@ -31,17 +37,17 @@ def kill_round(seed: int, kill_count: int, directory: Path, node_count: int = 3)
                 arena.replace_client()
             turn += 1
         arena.chronicle.await_more(_BETWEEN, BACK_AFTER_KILL_SECONDS)
-        arena.kill(*arena.members)
-        arena.start(*arena.members)
-        arena.recovered("kill -9 of all at the end", arena.members, BACK_AFTER_KILL_SECONDS)
+        arena.kill(*arena.nodes)
+        arena.start(*arena.nodes)
+        arena.recovered("kill -9 of all at the end", arena.nodes, BACK_AFTER_KILL_SECONDS)
         return arena.judge()
 
 
-def crowd_round(seed: int, write_count: int, directory: Path, node_count: int = 3) -> Round:
+def crowd_round(seed: int, write_count: int, directory: Path, node_count: int = 3, layout: str = NODES) -> Round:
     """Nodes are killed and frozen while two crowds write and read; at last everybody is killed."""
     chance = Random(seed)
     with (
-        Arena("crowd", seed, directory, node_count=node_count, client_count=1) as arena,
+        Arena("crowd", seed, directory, node_count=node_count, layout=layout, client_count=1) as arena,
         Crowds(arena.url, arena.cluster.name, directory) as crowds,
     ):
         for name in ("crowd-1", "crowd-2"):
@@ -53,9 +59,9 @@ def crowd_round(seed: int, write_count: int, directory: Path, node_count: int = 
             hurt(arena, WHO[turn // 2 % len(WHO)], chance)
             turn += 1
         results = crowds.finish()
-        arena.kill(*arena.members)
-        arena.start(*arena.members)
-        arena.recovered("kill -9 of all at the end", arena.members, BACK_AFTER_KILL_SECONDS)
+        arena.kill(*arena.nodes)
+        arena.start(*arena.nodes)
+        arena.recovered("kill -9 of all at the end", arena.nodes, BACK_AFTER_KILL_SECONDS)
         return arena.judge(results)
 
 
@@ -65,10 +71,10 @@ def kill_count_of(rounds: list[Round]) -> int:
 
 
 def _kill(arena: Arena, who: str, chance: Random) -> list[str]:
-    """Kill some nodes. The rest must continue if they are a majority, before the others restart."""
+    """Kill some nodes. The rest must continue if they can, before the others restart."""
     victims = victims_of(arena, who, chance)
     arena.kill(*victims)
-    if 2 * len(victims) < len(arena.members) and chance.random() < 0.5:
+    if arena.cluster.can_continue_without(victims) and chance.random() < 0.5:
         arena.recovered(f"kill -9 of {who}, which stays away", victims, _FAIL_OVER_SECONDS)
         arena.start(*victims)
     else:
@@ -78,10 +84,10 @@ def _kill(arena: Arena, who: str, chance: Random) -> list[str]:
 
 
 def freeze(arena: Arena, who: str, chance: Random) -> None:
-    """Freeze nodes with SIGSTOP for a while. A majority must continue meanwhile."""
+    """Freeze nodes with SIGSTOP for a while. The rest must continue meanwhile, if they can."""
     victims = victims_of(arena, who, chance)
     arena.freeze(*victims)
-    if 2 * len(victims) < len(arena.members):
+    if arena.cluster.can_continue_without(victims):
         arena.recovered(f"SIGSTOP of {who}", victims, _FAIL_OVER_SECONDS)
     arena.pause(chance.uniform(0.2, 2.0))
     arena.thaw(*victims)

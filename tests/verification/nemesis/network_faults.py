@@ -4,6 +4,7 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from random import Random
 
+from tests.helpers.cluster import NODES
 from tests.verification.nemesis.arena import BACK_SECONDS, Arena, Round, victims_of
 from tests.verification.nemesis.hosts import INBOUND, OUTBOUND
 
@@ -63,12 +64,12 @@ NETWORK_FAULTS: dict[str, NetworkFault] = {
 WHO = ("leader", "follower", "all", "minority")
 
 
-def network_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
+def network_round(seed: int, count: int, directory: Path, node_count: int = 3, layout: str = NODES) -> Round:
     """Inject each fault `count` times in random order, at the leader, a follower or all hosts."""
     chance = Random(seed)
     kinds = [kind for kind in NETWORK_FAULTS for _ in range(count)]
     chance.shuffle(kinds)
-    with Arena("network", seed, directory, node_count=node_count, apart=True) as arena:
+    with Arena("network", seed, directory, node_count=node_count, layout=layout, apart=True) as arena:
         for number, kind in enumerate(kinds):
             arena.chronicle.await_more(_BETWEEN, BACK_SECONDS)
             who = WHO[number % len(WHO)]
@@ -80,7 +81,7 @@ def inject(arena: Arena, kind: str, who: str, victims: Sequence[str], chance: Ra
     """Apply a fault for a while. Require progress during it if a majority is spared, and soon after it."""
     fault = NETWORK_FAULTS[kind]
     fault.begin(arena, victims, chance)
-    if fault.all_continue or 2 * len(victims) < len(arena.members):
+    if fault.all_continue or arena.cluster.can_continue_without(victims):
         arena.recovered(f"{kind}: {who}, meanwhile", victims, _MEANWHILE_SECONDS)
     arena.pause(chance.uniform(0.2, 2.0))
     arena.hosts.heal(*victims)

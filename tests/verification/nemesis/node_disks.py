@@ -9,6 +9,7 @@ from pathlib import Path
 from random import Random
 
 from redpaxos.simulation.linearizability.history import Operation, RecordedOutcome
+from tests.helpers.cluster import NODES, roles_in
 from tests.verification.nemesis.arena import Arena, Round, victims_of
 from tests.verification.nemesis.disk_faults import CALLS
 
@@ -20,10 +21,10 @@ _ROOM_BYTES, _LEFT_BYTES = 256 * 1024 * 1024, 1024 * 1024
 _FILLING_BYTES, _FILLING_COUNT = 60_000, 2_000
 
 
-def failing_disk_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
+def failing_disk_round(seed: int, count: int, directory: Path, node_count: int = 3, layout: str = NODES) -> Round:
     """Start a node with a disk that fails at a random call, then with a healthy one, `count` times."""
     chance = Random(seed)
-    with Arena("disk", seed, directory, node_count=node_count) as arena:
+    with Arena("disk", seed, directory, node_count=node_count, layout=layout) as arena:
         for number in range(count):
             arena.chronicle.await_more(_BETWEEN, _BACK_SECONDS)
             error = ("EIO", "ENOSPC")[number % 2]
@@ -55,13 +56,14 @@ def _expect_explained_end(arena: Arena, victim: str) -> str:
     return last
 
 
-def full_disk_round(seed: int, directory: Path, node_count: int = 3) -> Round:
+def full_disk_round(seed: int, directory: Path, node_count: int = 3, layout: str = NODES) -> Round:
     """Fill a node's disk, then free space, and require that the node recovers."""
     chance = Random(seed)
-    victim = chance.choice([f"n{number}" for number in range(1, node_count + 1)])
+    members = [f"n{number}" for number in range(1, node_count + 1)]
+    victim = chance.choice(list(roles_in(layout, members)))
     with (
         _small_disk(directory / victim) as resize,
-        Arena("full disk", seed, directory, node_count=node_count, client_count=1) as arena,
+        Arena("full disk", seed, directory, node_count=node_count, layout=layout, client_count=1) as arena,
     ):
         used = os.statvfs(directory / victim)
         resize((used.f_blocks - used.f_bfree) * used.f_frsize + _LEFT_BYTES)

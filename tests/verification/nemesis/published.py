@@ -3,7 +3,7 @@
 A second publisher appends to streams, whose versions must survive the kills and the trims. It reads them back
 between its appends, and from every node after each kill.
 
-Run it as `python -m tests.verification.nemesis.published [KILLS [FILE [SEED]]]`.
+Run it as `python -m tests.verification.nemesis.published [--layout actors] [KILLS [FILE [SEED]]]`.
 
 Sixteen streams have one writer each, and those writers must never conflict.
 """
@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 
 import redis
 
-from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.cluster import LAYOUTS, MEMBERS, NODES, Cluster, eventually
 from tests.helpers.parts import Ended, parse_arguments, work_off
 from tests.helpers.servers import RedisServer
 from tests.verification.nemesis.published_streams import StreamPublisher
@@ -82,7 +82,7 @@ def check_logs(client, revisions, streams, first_revision, nodes=MEMBERS):
         streams.check_node(client, node, first_revision)
 
 
-def kill_under_publisher(seed, kill_count):
+def kill_under_publisher(seed, kill_count, layout=NODES):
     """Run one cluster. Even seeds use the journal, and odd ones plain SQLite.
 
     Return the numbers of plain ids, of appends to streams, and of conflicts.
@@ -92,7 +92,7 @@ def kill_under_publisher(seed, kill_count):
     with (
         TemporaryDirectory() as directory,
         RedisServer() as server,
-        Cluster(server, Path(directory)) as cluster,
+        Cluster(server, Path(directory), layout=layout) as cluster,
         cluster.client() as client,
         redis.Redis.from_url(server.unix_url) as connection,
         connection.pubsub() as subscription,
@@ -101,9 +101,10 @@ def kill_under_publisher(seed, kill_count):
         cluster.start(options=options)
         publisher = Publisher(connection, subscription)
         streams = StreamPublisher(connection, replies, chance)
+        nodes = list(cluster.roles)
         first_revision = 1
         for _ in range(kill_count):
-            victims = chance.choice([[cluster.leader(client)]] * 2 + [[chance.choice(MEMBERS)], MEMBERS])
+            victims = chance.choice([[cluster.leader(client)]] * 2 + [[chance.choice(nodes)], nodes])
             ids = [chance.randbytes(16).hex() for _ in range(600)]
             ids += chance.choices([*publisher.revisions, *ids], k=200)
             chance.shuffle(ids)
@@ -129,16 +130,16 @@ def kill_under_publisher(seed, kill_count):
             publisher.wait()
             streams.publish(appends[: single_count // 3])
             streams.wait()
-            check_logs(client, publisher.revisions, streams, first_revision)
+            check_logs(client, publisher.revisions, streams, first_revision, cluster.replicas)
             last_revision = len(publisher.revisions) + len(streams.entries)
             first_revision = client.trim(chance.randint(first_revision, last_revision), timeout=60)
         assert not cluster.ended()
     return len(publisher.revisions), len(streams.committed), streams.conflict_count
 
 
-def part(seed, kill_count):
+def part(seed, kill_count, layout=NODES):
     try:
-        id_count, append_count, conflict_count = kill_under_publisher(seed, kill_count)
+        id_count, append_count, conflict_count = kill_under_publisher(seed, kill_count, layout)
     except AssertionError as error:
         return Ended(repr(error), is_wrong=True)
     return Ended(
@@ -147,9 +148,13 @@ def part(seed, kill_count):
 
 
 if __name__ == "__main__":
-    arguments = parse_arguments(ArgumentParser(description=__doc__), 100)
+    parser = ArgumentParser(description=__doc__)
+    parser.add_argument("--layout", choices=LAYOUTS, default=NODES)
+    arguments = parse_arguments(parser, 100)
     parts = {
-        f"seed {seed}": partial(part, seed, min(KILLS_PER_CLUSTER, arguments.count - done_count))
+        f"{arguments.layout}, seed {seed}": partial(
+            part, seed, min(KILLS_PER_CLUSTER, arguments.count - done_count), arguments.layout
+        )
         for seed, done_count in enumerate(range(0, arguments.count, KILLS_PER_CLUSTER), arguments.seed)
     }
     sys.exit(bool(work_off(parts, arguments.kept, in_turn=True)))

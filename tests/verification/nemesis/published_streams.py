@@ -155,6 +155,8 @@ class StreamPublisher:
         }
         assert found == {revision: entry for revision, entry in self.entries.items() if revision >= first_revision}
         self.check_reads(client, first_revision, node)
+        listed = {each.name: each.last_version for each in client.streams(timeout=60)}
+        assert listed == {name: len(entries) for name, entries in self.by_stream().items()}
         for name, entries in self.by_stream().items():
             stream = client.stream(name)
             assert stream.last_version(node=node) == len(entries), (node, name)

@@ -4,6 +4,7 @@ from collections.abc import Callable
 from pathlib import Path
 from random import Random
 
+from tests.helpers.cluster import NODES
 from tests.verification.nemesis.arena import BACK_SECONDS, REDIS, Arena, Round
 from tests.verification.nemesis.hosts import INBOUND, OUTBOUND
 
@@ -59,12 +60,12 @@ FAULTS: dict[str, Callable[[Arena, Random], None]] = {
 }
 
 
-def redis_round(seed: int, count: int, directory: Path, node_count: int = 3) -> Round:
+def redis_round(seed: int, count: int, directory: Path, node_count: int = 3, layout: str = NODES) -> Round:
     """Inject each fault `count` times, in random order."""
     chance = Random(seed)
     kinds = [kind for kind in FAULTS for _ in range(count)]
     chance.shuffle(kinds)
-    with Arena("redis", seed, directory, node_count=node_count, apart=True) as arena:
+    with Arena("redis", seed, directory, node_count=node_count, layout=layout, apart=True) as arena:
         for kind in kinds:
             arena.chronicle.await_more(_BETWEEN, BACK_SECONDS)
             FAULTS[kind](arena, chance)

@@ -4,8 +4,8 @@ Run it as `python -m tests.verification.power [FAILURES [FILE [SEED]]]`. It need
 compiler. The seed determines the load and the damage, but not the timing of the processes.
 
 A preloaded library records each node's writes and syncs. All nodes are killed under load or during recovery, and their
-files lose some or all of the unsynced pages and sectors. The load uses streams and repeated ids, on full nodes and with
-one process for each role.
+files lose some or all of the unsynced pages and sectors. The load uses streams and repeated ids, on full nodes, on
+nodes with one role each, and on actor processes.
 """
 
 import sys

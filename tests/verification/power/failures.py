@@ -16,7 +16,7 @@ from tempfile import TemporaryDirectory
 import redis
 
 from redpaxos.errors import RedpaxosError
-from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.cluster import ACTORS, MEMBERS, NODES, Cluster, eventually, roles_in
 from tests.helpers.parts import Ended
 from tests.helpers.servers import RedisServer
 from tests.verification.power.disk import Disk, Operation, Survival
@@ -25,6 +25,7 @@ from tests.verification.power.load import RETENTION_ENTRIES, Load
 LAYOUTS = {
     "full nodes": dict.fromkeys(MEMBERS, "acceptor,proposer,learner"),
     "separate roles": {"a1": "acceptor", "a2": "acceptor", "a3": "acceptor", "p1": "proposer", "l1": "learner"},
+    ACTORS: roles_in(ACTORS, MEMBERS),
 }
 """The roles of each node."""
 
@@ -58,7 +59,9 @@ class Machines:
         self._aims: dict[str, str] = {}
         members = [node for node, roles in self._roles.items() if "acceptor" in roles]
         self.replicas = [node for node, roles in self._roles.items() if roles != "acceptor"]
-        self.cluster = Cluster(server, directory, members, inside=self._prefix)
+        self.cluster = Cluster(
+            server, directory, members, inside=self._prefix, layout=ACTORS if layout == ACTORS else NODES
+        )
         self.cluster.configure(**_SETTINGS)
         self.disks = {node: Disk(self.cluster.data_directory(node)) for node in self._roles}
         subprocess.run(["cc", "-O1", "-shared", "-fPIC", "-o", self._recorder, _HERE / "recorder.c"], check=True)
