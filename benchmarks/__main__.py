@@ -19,7 +19,7 @@ from benchmarks.failover import HOW, print_outcome, run_failover
 from benchmarks.failover import Plan as Failover
 from benchmarks.links import enter_own_network
 from benchmarks.log.comparison import Plan as Log
-from benchmarks.log.comparison import log_table, run_log
+from benchmarks.log.comparison import actors_table, log_table, run_actors, run_log
 from benchmarks.peers.plan import PLANS, Plan
 from benchmarks.peers.running import run_plan
 from benchmarks.peers.tables import picture, tables
@@ -376,6 +376,33 @@ def log(
     write_json(outcome, json_path or _RESULTS / "log.json")
     console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
     click.echo(f"\n{log_table(outcome)}")
+
+
+@main.command()
+@click.option("--rounds", default=6, show_default=True, type=click.IntRange(1), help="Each restarts all systems.")
+@click.option("--seconds", default=0.7, show_default=True, type=click.FloatRange(0.1), help="For each case and round.")
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/actors.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where everybody's disks are.  [default: a temporary directory]",
+)
+def actors(*, rounds: int, seconds: float, json_path: Path | None, data_dir: Path | None) -> None:
+    """Compare published proposals on six actor processes with three nodes, NATS JetStream and Redis Streams.
+
+    The variables NATS_SERVER and STREAMS_SERVER work as for `log`.
+    """
+    console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
+    with console.status("starting") as status:
+        outcome = run_actors(Log(rounds, seconds), status.update, data_dir)
+    write_json(outcome, json_path or _RESULTS / "actors.json")
+    console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
+    click.echo(f"\n{actors_table(outcome)}")
 
 
 @main.command()

@@ -1,5 +1,7 @@
 """`python -m benchmarks log`: compares the JSON log with a baseline, NATS JetStream and Redis Streams.
 
+`python -m benchmarks actors` compares six actor processes with three nodes, and with the same peers.
+
 All systems have three replicas and are reached over TCP on the loopback. The publishers are plain sockets in this
 process that only count responses. They differ in what they do for a value:
 
@@ -12,5 +14,6 @@ documents     a realistic value
 redpaxos_log  the three systems
 jetstream
 streams
+subscriber    a learner that feeds a Pykka actor
 comparison    the rounds, and their table
 """

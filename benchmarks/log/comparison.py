@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
+from statistics import median
 
 from msgspec import Struct
 
@@ -19,19 +20,21 @@ from benchmarks.conditions import gather, is_memory
 from benchmarks.log.base import Limit, Load, Log
 from benchmarks.log.documents import order_document
 from benchmarks.log.jetstream import JetStreamLog, find_nats
-from benchmarks.log.redpaxos_log import RedpaxosLog
+from benchmarks.log.redpaxos_log import RedpaxosLog, SubscribedLog
 from benchmarks.log.streams import StreamsLog, find_streams_servers
 from benchmarks.peers.roster import OURS
 from benchmarks.published import compared
 from benchmarks.report import markdown
 from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, unpack_wheel
 from benchmarks.systems.processes import ProcessError
+from tests.helpers.cluster import ACTORS, NODES
 
 BASELINE, JETSTREAM, STREAMS, VALKEY = "baseline", "NATS JetStream", "Redis Streams", "Valkey Streams"
 FILLED = "redpaxos with many ids"
 SINGLES, BATCHES, READS = "1,000 single proposals in flight", "ten batches of 100 in flight", "JSON read of a long log"
 LETTERS, DOCUMENTS = "200 values of 4 KiB in flight, one repeated letter", "200 documents of 4 KiB in flight"
 IN_STREAMS = "1,000 proposals to 4,096 streams in flight"
+SUBSCRIBED = "actors with a subscriber"
 
 _BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/compatibility/release_7/redpaxos-0.7.0-py3-none-any.whl"
 _LOADS = {
@@ -41,6 +44,11 @@ _LOADS = {
     LETTERS: Load(200, value=b'"%b"' % (b"v" * 4094)),
     DOCUMENTS: Load(200, value=order_document(4096)),
 }
+_ACTOR_LOADS = {
+    "one proposal": Load(1),
+    "1,000 proposals": Load(1000),
+    "1,000 documents of 1 KiB": Load(1000, value=order_document(1024)),
+}
 # The baseline has no streams, and Debian's JetStream has no atomic batches. The filled log runs only one load.
 _LEFT_OUT = {BASELINE: (IN_STREAMS,), JETSTREAM: (BATCHES, IN_STREAMS), FILLED: tuple(_LOADS.keys() - {SINGLES})}
 _WARM_UP_SECONDS = 0.2
@@ -48,6 +56,8 @@ _WARM_UP_SECONDS = 0.2
 _PAUSE_SECONDS = 0.15
 
 MakeLog = Callable[[Path], Log]
+Rates = Iterator[tuple[str, str, float]]
+"""The names of a load and of a system, and the entries per second."""
 
 
 class Plan(Struct, frozen=True):
@@ -55,9 +65,9 @@ class Plan(Struct, frozen=True):
 
     round_count: int
     seconds: float
-    read_count: int
+    read_count: int = 0
     # The ids in a further log of redpaxos, which is filled once. With 0 there is no such log.
-    id_count: int
+    id_count: int = 0
 
 
 class Outcome(Struct, frozen=True):
@@ -73,26 +83,15 @@ def run_log(
     """Measure all loads. The default baseline is 0.7.0."""
     with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary, ExitStack() as stack:
         directory = Path(temporary)
-        outcome = Outcome(gather(directory))
+        outcome = _new_outcome(plan, directory)
         conditions = outcome.conditions
-        conditions["rounds"] = f"{plan.round_count} of {plan.seconds} s a case; {plan.read_count:,} entries are read"
+        conditions["rounds"] += f"; {plan.read_count:,} entries are read"
         conditions["baseline from"] = str(baseline.directory) if baseline else _BASELINE_WHEEL.name
-        if is_memory(directory):
-            conditions["WARNING"] = "the data is in memory: name a directory on a disk with --data-dir"
         makers: dict[str, MakeLog] = {
             OURS: partial(RedpaxosLog, checkout=THIS_CHECKOUT),
             BASELINE: partial(RedpaxosLog, checkout=baseline or unpack_wheel(_BASELINE_WHEEL, directory / "wheel")),
+            **_find_peers(conditions),
         }
-        servers = find_streams_servers()
-        for name, kind, program, needed in (
-            (JETSTREAM, JetStreamLog, find_nats(), "nats-server"),
-            (STREAMS, StreamsLog, servers.get("Redis"), "Redis 7.2 or later"),
-            (VALKEY, StreamsLog, servers.get("Valkey"), "Valkey"),
-        ):
-            if program is None:
-                conditions[name] = f"left out: no {needed}; see benchmarks/peers/install.sh"
-            else:
-                makers[name] = partial(kind, program=program)
         lasting: dict[str, Log] = {}
         if plan.id_count:
             report_progress(f"filling a log with {plan.id_count:,} ids")
@@ -101,16 +100,62 @@ def run_log(
             stack.callback(lasting[FILLED].close)
             lasting[FILLED].open()
             lasting[FILLED].append(_LOADS[SINGLES], lambda sent_count: sent_count < plan.id_count)
-        for number in range(plan.round_count):
-            report_progress(f"round {number + 1} of {plan.round_count}")
-            # Vary the order of the systems.
-            in_order = dict(reversed(makers.items())) if number % 2 else makers
-            _run_round(plan, in_order, lasting, directory, outcome)
+        for in_order in _rounds(plan, makers, report_progress):
+            _run_round(in_order, lambda logs: _rates(plan, logs | lasting), directory, outcome)
         return outcome
 
 
+def run_actors(plan: Plan, report_progress: Callable[[str], None], data_directory: Path | None) -> Outcome:
+    """Measure actor processes, with and without a subscriber, beside nodes and the peers."""
+    with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary:
+        directory = Path(temporary)
+        outcome = _new_outcome(plan, directory)
+        makers: dict[str, MakeLog] = {
+            ACTORS: partial(RedpaxosLog, checkout=THIS_CHECKOUT, layout=ACTORS),
+            SUBSCRIBED: partial(SubscribedLog, checkout=THIS_CHECKOUT),
+            NODES: partial(RedpaxosLog, checkout=THIS_CHECKOUT),
+            **_find_peers(outcome.conditions),
+        }
+        for in_order in _rounds(plan, makers, report_progress):
+            _run_round(in_order, partial(_append_rates, plan, _ACTOR_LOADS), directory, outcome)
+        return outcome
+
+
+def _new_outcome(plan: Plan, directory: Path) -> Outcome:
+    conditions = gather(directory)
+    conditions["rounds"] = f"{plan.round_count} of {plan.seconds} s a case"
+    if is_memory(directory):
+        conditions["WARNING"] = "the data is in memory: name a directory on a disk with --data-dir"
+    return Outcome(conditions)
+
+
+def _find_peers(conditions: dict[str, str]) -> dict[str, MakeLog]:
+    """Return the installed peers, and note the missing ones in `conditions`."""
+    makers: dict[str, MakeLog] = {}
+    servers = find_streams_servers()
+    for name, kind, program, needed in (
+        (JETSTREAM, JetStreamLog, find_nats(), "nats-server"),
+        (STREAMS, StreamsLog, servers.get("Redis"), "Redis 7.2 or later"),
+        (VALKEY, StreamsLog, servers.get("Valkey"), "Valkey"),
+    ):
+        if program is None:
+            conditions[name] = f"left out: no {needed}; see benchmarks/peers/install.sh"
+        else:
+            makers[name] = partial(kind, program=program)
+    return makers
+
+
+def _rounds(
+    plan: Plan, makers: dict[str, MakeLog], report_progress: Callable[[str], None]
+) -> Iterator[dict[str, MakeLog]]:
+    """Yield the systems for each round, in alternating order."""
+    for number in range(plan.round_count):
+        report_progress(f"round {number + 1} of {plan.round_count}")
+        yield dict(reversed(makers.items())) if number % 2 else makers
+
+
 def _run_round(
-    plan: Plan, makers: dict[str, MakeLog], lasting: dict[str, Log], directory: Path, outcome: Outcome
+    makers: dict[str, MakeLog], measure: Callable[[dict[str, Log]], Rates], directory: Path, outcome: Outcome
 ) -> None:
     with ExitStack() as stack:
         own_directory = Path(stack.enter_context(tempfile.TemporaryDirectory(dir=directory)))
@@ -122,16 +167,21 @@ def _run_round(
             log.append(_LOADS[SINGLES], _for_seconds(_WARM_UP_SECONDS))
             outcome.conditions[name] = ", ".join(log.about().values())
             logs[name] = log
-        for label, name, rate in _rates(plan, logs | lasting):
+        for label, name, rate in measure(logs):
             outcome.rates.setdefault(label, {}).setdefault(name, []).append(rate)
 
 
-def _rates(plan: Plan, logs: dict[str, Log]) -> Iterator[tuple[str, str, float]]:
-    """Measure each load on each system that supports it, and yield both names with the rate."""
-    for label, load in _LOADS.items():
+def _append_rates(plan: Plan, loads: dict[str, Load], logs: dict[str, Log]) -> Rates:
+    """Measure each load on each system that supports it."""
+    for label, load in loads.items():
         for name, log in logs.items():
             if label not in _LEFT_OUT.get(name, ()):
                 yield label, name, _append_rate(name, log, load, plan.seconds)
+
+
+def _rates(plan: Plan, logs: dict[str, Log]) -> Rates:
+    """Measure the appends, and then the reads."""
+    yield from _append_rates(plan, _LOADS, logs)
     readable = {name: log for name, log in logs.items() if isinstance(log, RedpaxosLog) and name != FILLED}
     # Both read entries of single proposals, and both are filled first, so that the reads are close in time.
     first_revisions = {name: log.last_revision() + 1 for name, log in readable.items()}
@@ -175,3 +225,23 @@ def log_table(outcome: Outcome) -> str:
         others = {name: theirs for name, theirs in rates.items() if name != OURS}
         rows += [[label, name, *compared(rates[OURS], theirs)] for name, theirs in others.items()]
     return markdown(["load", "beside", "our entries a second", "theirs", "median ratio", "lowest to highest"], rows)
+
+
+def actors_table(outcome: Outcome) -> str:
+    """Return the manual's table. Each row compares with the faster of Redis and Valkey."""
+    rows = []
+    for label, rates in outcome.rates.items():
+        streams = max((rates[name] for name in (STREAMS, VALKEY) if name in rates), key=median, default=None)
+        for name, subscriber in ((ACTORS, "no"), (SUBSCRIBED, "yes")):
+            ratios = [_ratio(rates[name], theirs) for theirs in (rates[NODES], streams, rates.get(JETSTREAM))]
+            rounded_rate = float(f"{median(rates[name]):.2g}")
+            rows.append([label, subscriber, f"{rounded_rate:,.0f}", *ratios])
+    others = [f"\N{MULTIPLICATION SIGN} {name}" for name in (NODES, STREAMS, JETSTREAM)]
+    return markdown(["in flight", "subscriber", "entries/s", *others], rows)
+
+
+def _ratio(ours: list[float], theirs: list[float] | None) -> str:
+    if theirs is None:
+        return ""
+    *_, ratio, spread = compared(ours, theirs)
+    return f"{ratio} ({spread})"

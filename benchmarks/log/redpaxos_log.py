@@ -10,13 +10,17 @@ import msgspec
 import redpaxos
 from benchmarks.load.wire import Wire, command
 from benchmarks.log.base import BLANK_ID, BLANK_STREAM, Answers, Limit, Load, keep_in_flight, open_connection, receive
+from benchmarks.log.subscriber import MARKER_PREFIX
 from benchmarks.systems.base import direct
 from benchmarks.systems.checkout import Checkout
 from benchmarks.systems.processes import ProcessError
 from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
+from tests.helpers.cluster import ACTORS, NODES
 
 _PREFIX = f"redpaxos:{CLUSTER}:"
 _PAGE_SECONDS = 60.0
+_SUBSCRIBER_SECONDS = 60.0
+_POLL_SECONDS = 0.005
 
 
 class _Page(msgspec.Struct):
@@ -29,10 +33,14 @@ _decode_page = msgspec.json.Decoder(_Page).decode
 
 
 class RedpaxosLog:
-    """Three nodes of a checkout, and one Redis."""
+    """Three nodes or six actor processes of a checkout, and one Redis."""
 
-    def __init__(self, directory: Path, checkout: Checkout) -> None:
-        self._cluster = RedpaxosCluster(directory, route=direct, checkout=checkout, client_count=0)
+    def __init__(
+        self, directory: Path, checkout: Checkout, layout: str = NODES, classes: Mapping[str, str] | None = None
+    ) -> None:
+        self._cluster = RedpaxosCluster(
+            directory, route=direct, checkout=checkout, client_count=0, layout=layout, classes=classes
+        )
         self._probe_count = 0
 
     def open(self) -> None:
@@ -83,6 +91,29 @@ class RedpaxosLog:
                     raise ProcessError(f"the read of revision {revision} has failed: {page.reason or 'a wrong page'}")
                 revision = page.next_revision
         return revision - first_revision
+
+
+class SubscribedLog(RedpaxosLog):
+    """Six actor processes, whose learner sends each entry to a Pykka actor."""
+
+    def __init__(self, directory: Path, checkout: Checkout) -> None:
+        super().__init__(directory, checkout, ACTORS, {"l1": "benchmarks.log.subscriber:SubscribedLearner"})
+
+    def append(self, load: Load, may_send: Limit) -> int:
+        """Publish proposals, and wait until the subscriber has them too, so that its backlog counts."""
+        count = super().append(load, may_send)
+        self._probe_count += 1
+        marker = f"{MARKER_PREFIX}{self._probe_count}"
+        proposal = msgspec.json.encode({"id": marker, "value": "probe"})
+        with open_connection(self._cluster.url) as connection:
+            connection.sendall(command(b"PUBLISH", f"{_PREFIX}propose".encode(), proposal))
+            receive(connection)
+        deadline = time.monotonic() + _SUBSCRIBER_SECONDS
+        while f"{marker}\n" not in (output := self._cluster.output("l1")):
+            if time.monotonic() > deadline:
+                raise ProcessError(f"the subscriber has not received all entries: {output[-500:]}")
+            time.sleep(_POLL_SECONDS)
+        return count
 
 
 def _await_payload(wire: Wire) -> bytes:

@@ -1,4 +1,4 @@
-"""redpaxos as deployed in production: Redis, three node processes, and durable acceptors on a real disk."""
+"""redpaxos as deployed in production: Redis, nodes or actor processes, and durable acceptors on a real disk."""
 
 import json
 from collections.abc import Mapping, Sequence
@@ -13,7 +13,7 @@ from redpaxos.admin.health import Health
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError
 from redpaxos.transport.open import open_transport
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import NODES, Cluster, eventually
 from tests.helpers.servers import RedisServer
 
 CLUSTER = "bench"
@@ -27,6 +27,8 @@ class RedpaxosCluster:
     Nodes and loads run the code of `checkout`.
 
     With `is_leader_near`, the leader reaches Redis directly, and only the other nodes and the loads follow the route.
+
+    With the `layout` ACTORS, six `redpaxos actor run` processes replace the nodes. `classes` names their subclasses.
     """
 
     def __init__(
@@ -41,9 +43,12 @@ class RedpaxosCluster:
         secret: bytes = b"",
         server_count: int = 1,
         name: str = "",
+        layout: str = NODES,
+        classes: Mapping[str, str] | None = None,
     ) -> None:
         self.name = name or f"redpaxos, {'Unix socket' if route is None else 'TCP'}{', signed' if secret else ''}"
         self._secret = secret
+        self._classes = classes or {}
         self._directory = directory.absolute()
         self._is_leader_near = is_leader_near
         self._checkout = checkout
@@ -58,6 +63,7 @@ class RedpaxosCluster:
             url=self.url,
             inside=lambda node: checkout.prefix,
             forks=False,
+            layout=layout,
         )
         self._nodes.python = checkout.python
         self._release = 0
@@ -94,21 +100,21 @@ class RedpaxosCluster:
             lines = [f"{name} = {json.dumps(value)}" for name, value in self._settings.items()]
             settings_file.write_text("\n".join(["[settings]", *lines]))
             options += ["--config", str(settings_file)]
-        for node in self._nodes.members:
+        for node in self._nodes.roles:
             if self._is_leader_near and node == _NEAR_NODE:
                 self._nodes.url = " ".join(url_of(server, direct) for server in self._servers)
                 self._nodes.start(node, options=[*options, "--priority", "2"])
             else:
                 self._nodes.url = self.url
-                self._nodes.start(node, options=options)
+                self._nodes.start(node, roles=self._classes.get(node, ""), options=options)
 
     def _is_settled(self, health: Health) -> bool:
-        """Return whether every node is a voter and the cluster version has reached its release.
+        """Return whether all processes run, every member votes, and the cluster version has reached their release.
 
         Until then, some features are disabled.
         """
         settled = [report for report in health.reports if report.admitted and report.cluster_release == report.release]
-        return len(settled) == len(self._nodes.members)
+        return len(settled) == len(self._nodes.members) and health.nodes.keys() == self._nodes.roles.keys()
 
     def close(self) -> None:
         """Stop the load generators, nodes and servers."""
@@ -121,13 +127,17 @@ class RedpaxosCluster:
     def processes(self) -> Mapping[str, Sequence[int]]:
         """Return the process ids of the nodes and servers."""
         return {
-            "nodes": [self._nodes.pid(node) for node in self._nodes.members],
+            "nodes": [self._nodes.pid(node) for node in self._nodes.roles],
             "redis": [server.pid for server in self._servers],
         }
 
     def pid(self, node: str) -> int:
         """Return the process id of a node."""
         return self._nodes.pid(node)
+
+    def output(self, node: str) -> str:
+        """Return what a node has printed."""
+        return self._nodes.log(node).read_text(errors="replace")
 
     def loads(self) -> Sequence[LoadProcess]:
         """Return one load generator per client."""

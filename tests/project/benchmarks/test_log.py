@@ -19,7 +19,10 @@ from benchmarks.log.comparison import (
     READS,
     SINGLES,
     STREAMS,
+    SUBSCRIBED,
+    VALKEY,
     Outcome,
+    actors_table,
     log_table,
 )
 from benchmarks.log.documents import order_document
@@ -69,6 +72,30 @@ def test_each_ratio_compares_rates_of_the_same_round():
         f"| {SINGLES} | baseline | 25 | 15 | 1.75 | 1.50 to 2.00 |",
         f"| {BATCHES} | Redis Streams | 50 | 35 | 1.50 | 1.00 to 2.00 |",
     ]
+
+
+def test_actors_are_compared_with_the_faster_streams_server_and_with_no_missing_peer():
+    rates = {"actors": [1234], SUBSCRIBED: [617], "nodes": [1234], STREAMS: [100], VALKEY: [2468]}
+    assert actors_table(Outcome({}, {"one": rates})).splitlines()[2:] == [
+        "| one | no | 1,200 | 1.00 (1.00 to 1.00) | 0.50 (0.50 to 0.50) |  |",
+        "| one | yes | 620 | 0.50 (0.50 to 0.50) | 0.25 (0.25 to 0.25) |  |",
+    ]
+
+
+@pytest.mark.prove
+@pytest.mark.server
+@pytest.mark.processes
+@pytest.mark.timeout(600)
+def test_a_short_run_compares_actor_processes_with_nodes(tmp_path, monkeypatch):
+    monkeypatch.setattr("os.environ", os.environ.copy())
+    short = ["--rounds", "1", "--seconds", "0.1", "--json", str(tmp_path / "run.json"), "--data-dir", str(tmp_path)]
+
+    ran = CliRunner().invoke(main, ["actors", *short])
+
+    assert ran.exit_code == 0, ran.output
+    loads = json.loads((tmp_path / "run.json").read_text())["rates"]
+    assert len(loads) == 3
+    assert all(rates[name][0] > 0 for rates in loads.values() for name in ("actors", SUBSCRIBED, "nodes"))
 
 
 @pytest.mark.slow
