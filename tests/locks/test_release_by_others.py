@@ -242,3 +242,49 @@ def test_a_task_that_gets_a_lock_through_a_queue_causes_a_loss_only_if_its_acqui
         return lost.is_set(), lock.lost.is_set()
 
     assert asyncio.run(main()) == (tries_first, tries_first)
+
+
+def at_depth(depth, function):
+    return at_depth(depth - 1, function) if depth else function()
+
+
+@pytest.mark.parametrize("depth", [0, 9])
+def test_an_entered_lock_is_lost_at_any_depth_of_the_call(client, make, callbacks, depth):
+    lock = make(client, on_lost=print)
+    lost = at_depth(depth, lock.__enter__).lost
+    elsewhere(lock.release)
+    assert (lost.is_set(), callbacks) == (True, [])
+
+
+@pytest.mark.parametrize("is_exit", [False, True])
+def test_an_entered_asyncio_lock_is_lost_unless_the_other_task_exits_it(client, make, is_exit):
+    async def end(lock):
+        await (lock.__aexit__(None, None, None) if is_exit else lock.release())
+
+    async def main():
+        lock = await make(redpaxos.asyncio.Client(client)).__aenter__()
+        lost = lock.lost
+        await asyncio.create_task(end(lock), context=Context())
+        return lost.is_set()
+
+    assert asyncio.run(main()) != is_exit
+
+
+@pytest.mark.parametrize("error", [(None, None, None), (KeyError, KeyError(), None)], ids=["return", "raise"])
+def test_an_exit_on_another_thread_is_no_loss_and_hides_none_of_another_permit(client, error):
+    permits = client.semaphore("job", 2)
+    events = [elsewhere(lambda: permits.__enter__().lost) for _ in range(2)]
+    elsewhere(permits.__exit__, *error)
+    elsewhere(permits.release)
+    events.append(permits.__enter__().lost)
+    elsewhere(permits.__exit__, *error)
+    assert [event.is_set() for event in events] == [False, True, False]
+
+
+@each_exclusive
+def test_the_late_exit_of_a_former_holder_is_a_loss_for_its_successor(client, make):
+    lock = make(client).__enter__()
+    elsewhere(lock.release)
+    lost = elsewhere(lambda: lock.__enter__().lost)
+    lock.__exit__(None, None, None)
+    assert (lost.is_set(), lock.claims()) == (True, [])
