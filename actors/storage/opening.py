@@ -72,6 +72,10 @@ def open_database(
     result of an earlier check in this process, which avoids reading the rows again. An empty `cluster` or `node`
     matches any name; a backup uses that to read a copy.
     """
+    if sqlite3.sqlite_version_info < (3, 24):  # This version has added upserts. A syntax error would look like damage.
+        raise StorageError(
+            f"{path} needs SQLite 3.24 or later, and this Python has {sqlite3.sqlite_version}: use a newer library"
+        )
     # `undo` closes what was opened if any step fails. After the last step, pop_all() leaves it all open.
     with contextlib.ExitStack() as undo:
         _prepare_directory(path)

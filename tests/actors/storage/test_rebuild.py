@@ -5,11 +5,13 @@ import subprocess
 import sys
 from contextlib import closing
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
-from redpaxos.actors.storage.base import StoreDamagedError
+from redpaxos.actors.storage.base import StorageError, StoreDamagedError
 from redpaxos.actors.storage.opening import beside
+from redpaxos.actors.storage.rebuild import RebuildError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Purged, Truncated
@@ -65,6 +67,53 @@ def test_an_older_file_shrinks_in_place_after_a_rebuild(open_store, path, monkey
     assert path.stat().st_size < size - 300_000
     with closing(sqlite3.connect(path)) as connection:
         assert connection.execute("PRAGMA integrity_check").fetchall() == [("ok",)]
+
+
+@pytest.mark.parametrize(
+    "create",
+    [Mock(side_effect=PermissionError("denied")), Mock(side_effect=MemoryError), lambda copy: copy / "absent"],
+    ids=["system", "memory", "sqlite"],
+)
+def test_the_store_continues_if_its_copy_cannot_be_made(open_store, path, monkeypatch, create):
+    store = cleaned(open_store, path)
+    expected = contents(store)
+    with monkeypatch.context() as patch:
+        patch.setattr("redpaxos.actors.storage.rebuild.private", create)
+        with pytest.raises(RebuildError):
+            store.rebuild()
+    assert contents(store) == expected
+    store.write([vote(COUNT)], sync=True)
+    assert contents(open_store(killed(path))) == contents(store)
+    assert (store.rebuild(), files_with_secret(path), check_all(store)) == (True, [], [])
+
+
+def test_the_store_continues_if_its_copy_cannot_be_removed(open_store, path, monkeypatch):
+    store = cleaned(open_store, path)
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "unlink", Mock(side_effect=PermissionError("denied")))
+        with pytest.raises(RebuildError, match="denied"):
+            store.rebuild()
+    store.write([vote(COUNT)], sync=True)
+    assert contents(open_store(killed(path))) == contents(store)
+    assert (store.rebuild(), beside(path, "-copy").exists(), check_all(store)) == (True, False, [])
+
+
+def test_a_failed_write_to_the_database_stops_the_store(open_store, path, monkeypatch):
+    store = cleaned(open_store, path)
+    error = sqlite3.OperationalError("disk I/O error")
+    error.sqlite_errorname = "SQLITE_IOERR_FSYNC"
+    monkeypatch.setattr(sqlite3, "connect", Mock(return_value=Mock(backup=Mock(side_effect=error))))
+    for step in store.rebuild, lambda: store.write([vote(COUNT)], sync=True):
+        with pytest.raises(StorageError, match="SQLITE_IOERR_FSYNC"):
+            step()
+    assert not beside(path, "-copy").exists()
+
+
+def test_an_unsupported_sqlite_is_named_before_any_file_is_created(open_store, path, monkeypatch):
+    monkeypatch.setattr(sqlite3, "sqlite_version_info", (3, 23, 1))
+    with pytest.raises(StorageError, match=r"needs SQLite 3\.24 or later"):
+        open_store(path)
+    assert not path.parent.exists()
 
 
 def test_opening_removes_the_copy_that_a_crash_has_left(open_store, path):
