@@ -1,5 +1,6 @@
 # A daily full backup of the cluster in kubernetes.yaml, and an incremental one every ten minutes. Each run writes a
-# dated file and verifies it. The newest seven full backups are kept, with their incremental ones.
+# dated file and verifies it. The newest seven full backups are kept, plus the last one of each of seven days, all with
+# their incremental ones.
 #
 # Set both images below. Then apply this file, and run a first backup:
 #
@@ -11,8 +12,8 @@ metadata:
   name: redpaxos-backups
 spec:
   accessModes: [ReadWriteOnce]
-  # Allow for eight full backups, because the oldest is deleted last, and for 1,000 copies of the keys in the incremental
-  # ones. Use storage that is independent of the nodes' volumes.
+  # Allow for eight full backups, because the oldest is deleted last, or for 14 if you erase entries often. Add 1,000
+  # copies of the keys for the incremental ones. Use storage that is independent of the nodes' volumes.
   resources:
     requests: {storage: 20Gi}
 ---
@@ -26,7 +27,8 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      backoffLimit: 3
+      # Retry for at least half an hour if Redis or the quorum is down.
+      backoffLimit: 10
       # A run that hangs must not block the next one.
       activeDeadlineSeconds: 21600
       template:
@@ -54,7 +56,7 @@ spec:
           containers:
             - name: backup
               image: registry.example/redpaxos:latest
-              args: [backup, /backups, --keep, "7", --timeout, "60"]
+              args: [backup, /backups, --keep, "7", --keep-daily, "7", --timeout, "60"]
               env:
                 - {name: REDPAXOS_CONFIG, value: /etc/redpaxos/config.toml}
               # Keys and log entries are streamed. Custom state machines are held in memory, so allow more for them.
@@ -92,7 +94,7 @@ spec:
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
-      backoffLimit: 3
+      backoffLimit: 10
       activeDeadlineSeconds: 21600
       template:
         metadata:
@@ -117,7 +119,7 @@ spec:
           containers:
             - name: backup
               image: registry.example/redpaxos:latest
-              args: [backup, /backups, --keep, "7", --incremental, --timeout, "60"]
+              args: [backup, /backups, --keep, "7", --keep-daily, "7", --incremental, --timeout, "60"]
               env:
                 - {name: REDPAXOS_CONFIG, value: /etc/redpaxos/config.toml}
               resources:

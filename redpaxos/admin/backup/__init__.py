@@ -14,7 +14,8 @@ stand_ins    placeholders that track the size of the user state machines missing
 scheduled    `redpaxos backup --keep`: adds a full or an incremental backup to a directory
 folder       names and lists the files of such a directory
 predecessor  which of those files an incremental backup continues, and whether that file is usable
-retention    which of those files may be deleted
+expiry       which of those files `--keep` and `--keep-daily` no longer keep
+retention    verifies the files that stay, and deletes the expired ones
 progress     the progress callback
 blank        checks that a cluster is empty before a restore, and names the data that is in the way
 id_bound     checks the bound of `redpaxos restore --ids-above`

@@ -1,8 +1,8 @@
 """Add a full or an incremental backup to a directory of dated backups.
 
 Commands may overlap without a lock, which shared storage often lacks, and which would suspend the increments during a
-long full backup. A command checks its chain after adding an increment, and looks for orphans after deleting a chain. So
-if one command deletes what another continues, the orphan is deleted too, at the latest by the next command.
+long full backup. A command checks its chain after adding an increment, and lists a chain again just before deleting it.
+If one command still deletes what another continues, that increment expires like any other without a full backup.
 """
 
 from collections.abc import Callable
@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from redpaxos.admin.backup.expiry import Policy
 from redpaxos.admin.backup.file import Header, Summary
 from redpaxos.admin.backup.folder import Listing, list_backups, unused_path
 from redpaxos.admin.backup.mounts import move_unless_taken, sync_directory
@@ -30,6 +31,7 @@ class Added(NamedTuple):
     header: Header
     summary: Summary
     warnings: list[str]
+    deleted: list[Path]
 
 
 def add_backup(
@@ -38,12 +40,15 @@ def add_backup(
     directory: Path,
     keep_count: int,
     *,
+    keep_day_count: int = 0,
     incremental: bool = False,
     allow_missing_machines: bool = False,
     timeout: float = 10.0,
     progress: Progress | None = None,
 ) -> Added:
     """Add one verified file, and keep `keep_count` full backups. Needs a quorum, and raises like take_backup().
+
+    The last full backup of each of the last `keep_day_count` days that have one is kept too.
 
     If an incremental backup has no usable predecessor, the file is a full backup, and a warning says why.
     """
@@ -78,7 +83,8 @@ def add_backup(
         added = added or _write(directory, earlier, partial(take, None))
     except OSError as error:
         raise NotDoneError(f"cannot write to {directory}: {error.strerror}") from error
-    return added._replace(warnings=warnings + verify_and_prune(added.path, keep_count, progress, earlier))
+    pruned = verify_and_prune(added.path, Policy(keep_count, keep_day_count), progress, earlier)
+    return added._replace(warnings=warnings + pruned.warnings, deleted=pruned.deleted)
 
 
 def _write(directory: Path, earlier: Listing, take: Callable[[Path], tuple[Header, Summary]]) -> Added:
@@ -91,7 +97,7 @@ def _write(directory: Path, earlier: Listing, take: Callable[[Path], tuple[Heade
         while not move_unless_taken(unnamed, path):
             path = unused_path(directory, header, bases)
     sync_directory(directory)
-    return Added(path, header, summary, [])
+    return Added(path, header, summary, [], [])
 
 
 def _delete_if_orphaned(increment: Path, predecessor: Predecessor) -> None:

@@ -55,6 +55,13 @@ def _offline_machines(context: click.Context, parameter: click.Parameter, texts:
     " with their incremental ones. Implies --require-quorum.",
 )
 @click.option(
+    "--keep-daily",
+    type=click.IntRange(min=1),
+    metavar="N",
+    help="With --keep: also keep the last full backup of each of the last N days (UTC) that have one, with its"
+    " incremental ones.",
+)
+@click.option(
     "--incremental",
     is_flag=True,
     help="With --keep: save only the log entries since the directory's newest backup, and all other data whole."
@@ -93,6 +100,7 @@ def backup(
     *,
     file: str,
     keep: int | None,
+    keep_daily: int | None,
     incremental: bool,
     require_quorum: bool,
     force: bool,
@@ -124,6 +132,8 @@ def backup(
         raise click.BadParameter(f"--keep needs an existing directory, and {file!r} is not one", param_hint="FILE")
     if incremental and not keep:
         raise click.UsageError("--incremental requires a directory and --keep")
+    if keep_daily and not keep:
+        raise click.UsageError("--keep-daily requires a directory and --keep")
     if keep and (directories or force):
         raise click.UsageError("--keep cannot be combined with --data-dir or --force")
     if machines and not directories:
@@ -132,6 +142,7 @@ def backup(
         raise click.UsageError("--require-quorum needs running nodes, so it cannot be combined with --data-dir")
     path = Path(file)
     warnings: list[str] = []
+    deleted = None
     with _cleaning_up_at_signals(), _progress_line() as progress, ExitStack() as stack:
         target = stack.enter_context(_standard_output()) if file == "-" else path
         if directories:
@@ -146,11 +157,12 @@ def backup(
                 progress=progress,
             )
         elif keep:
-            path, header, summary, warnings = add_backup(
+            path, header, summary, warnings, deleted = add_backup(
                 stack.enter_context(cluster.connect()),
                 cluster.name,
                 path,
                 keep,
+                keep_day_count=keep_daily or 0,
                 incremental=incremental,
                 allow_missing_machines=allow_missing_machines,
                 progress=progress,
@@ -170,7 +182,8 @@ def backup(
             )
     # If the backup went to standard output, the report must go elsewhere.
     with redirect_stdout(sys.stderr if file == "-" else sys.stdout):
-        _report("saved and verified" if keep else "saved", header, summary, *warnings, as_json=as_json, file=path)
+        outcome = "saved and verified" if keep else "saved"
+        _report(outcome, header, summary, *warnings, as_json=as_json, file=path, deleted=deleted)
 
 
 _verify_only_option = click.option(
@@ -251,11 +264,16 @@ def restore(*, file: BinaryIO, ids_above: int | None, cluster: Cluster, timeout:
 def _read_backup(file: BinaryIO) -> "Backup":
     """Read and verify a whole backup."""
     from redpaxos.admin.backup.chain import open_backup
+    from redpaxos.admin.backup.folder import future_warnings
 
     if file.isatty():
         raise click.BadParameter("backups cannot be read from a terminal: use a file or a pipe", param_hint="FILE")
     with _progress_line() as progress:
-        return open_backup(file, progress=progress)
+        saved = open_backup(file, progress=progress)
+    # This cannot wait for the report, because a restore of the wrong file may take hours.
+    for warning in future_warnings(Path(str(getattr(file, "name", ""))), saved.header):
+        say(warning)
+    return saved
 
 
 @contextmanager
@@ -357,9 +375,15 @@ def _cleaning_up_at_signals() -> Iterator[None]:
 
 
 def _report(
-    outcome: str, header: "Header", summary: "Summary", *more_warnings: str, as_json: bool, file: Path | None = None
+    outcome: str,
+    header: "Header",
+    summary: "Summary",
+    *more_warnings: str,
+    as_json: bool,
+    file: Path | None = None,
+    deleted: list[Path] | None = None,
 ) -> None:
-    """Print a backup's summary, and warnings about its omissions."""
+    """Print a backup's summary, warnings about its omissions, and the files that `--keep` has deleted."""
     from msgspec.structs import asdict
 
     from redpaxos.admin.backup.saving import omission_warnings
@@ -369,7 +393,8 @@ def _report(
         say(warning)
     if as_json:
         written = {"file": str(file)} if file else {}
-        print_json({"outcome": outcome} | written | asdict(header) | asdict(summary) | {"warnings": warnings})
+        pruned = {} if deleted is None else {"deleted": [str(path) for path in deleted]}
+        print_json({"outcome": outcome} | written | asdict(header) | asdict(summary) | {"warnings": warnings} | pruned)
     else:
         decrees = f"decrees {summary.decrees}, forgotten decrees {summary.forgotten_decrees}"
         machines = f", state machines {len(header.machines)}" if header.machines else ""
@@ -377,3 +402,5 @@ def _report(
         print_line(f"{outcome}: keys {summary.keys}, log entries {summary.entries}, {decrees}{machines}{streams}")
         if header.previous:
             print_line(f"incremental backup {header.earlier_file_count} after {header.base}")
+        for path in deleted or ():
+            print_line(f"deleted {path.name}")

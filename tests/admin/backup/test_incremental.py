@@ -1,4 +1,4 @@
-"""Incremental backups restore the state at each file, and a directory keeps only files that can be restored."""
+"""Incremental backups restore the state at each file, and a directory keeps whole chains."""
 
 import io
 import json
@@ -171,7 +171,7 @@ def test_a_bad_earlier_file_is_refused_by_name_and_is_not_continued(folder, redp
     full = folder.add()
     assert full.warnings[0].startswith("took a full backup, because")
     assert folder.add().header.previous == full.path.name
-    assert files[-1].exists() == (fault != "missing")
+    assert files[-1].exists()
 
 
 @pytest.mark.parametrize(
@@ -304,7 +304,7 @@ def test_an_interrupted_deletion_leaves_only_restorable_files(folder, monkeypatc
         os.unlink(path)
 
     monkeypatch.setattr(Path, "unlink", unlink)
-    with pytest.raises(NotDoneError, match="could not be deleted"):
+    with pytest.raises(NotDoneError, match=f"could not be deleted.*so far: {files[3].name}, {files[2].name}$"):
         folder.add(keep=1, incremental=False)
     assert folder.restorable() & set(files) == set(files[:2])
 
@@ -368,5 +368,6 @@ def test_release_9_serves_increments_but_neither_restores_nor_counts_them(redis_
         assert run_old("backup", folder.path, "--keep", "2").stderr == ""
         assert len(folder.restorable()) == 4
         assert run_old("backup", folder.path, "--keep", "1").returncode == 0
-        added = folder.add()
-        assert folder.restorable() == {added.path, folder.path / added.header.base}
+        folder.add()
+        assert last.exists()
+        assert set(folder.chain(1, keep=1)) == folder.restorable()

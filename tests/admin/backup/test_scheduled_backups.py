@@ -19,6 +19,7 @@ import yaml
 from msgspec.structs import replace
 
 from redpaxos import NotDoneError, RejectedError
+from redpaxos.admin.backup.expiry import Policy
 from redpaxos.admin.backup.file import BackupFile, Summary, write_file
 from redpaxos.admin.backup.retention import verify_and_prune
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
@@ -124,7 +125,17 @@ def test_truncation_or_a_flipped_bit_is_detected_at_every_byte():
 
 
 @pytest.mark.parametrize(
-    "words", [".", "missing --keep 1", "- --keep 1", ". --keep 0", "file --incremental", ". --keep 1 --data-dir ."]
+    "words",
+    [
+        ".",
+        "missing --keep 1",
+        "- --keep 1",
+        ". --keep 0",
+        "file --incremental",
+        ". --keep 1 --data-dir .",
+        "file --keep-daily 1",
+        ". --keep 1 --keep-daily 0",
+    ],
 )
 def test_retention_needs_a_directory_a_count_and_a_running_cluster(redpaxos, words):
     result = redpaxos("backup", *words.split(), "--cluster", "main", "--redis", "memory://")
@@ -138,14 +149,14 @@ def test_retention_keeps_what_the_new_backup_does_not_supersede(tmp_path, change
     renamed = dated(tmp_path, 2).rename(tmp_path / "main-before-upgrade.backup")
     dated(tmp_path, 3)
     new = dated(tmp_path, 4)
-    (warning,) = verify_and_prune(new, 1)
+    (warning,) = verify_and_prune(new, Policy(1)).warnings
     assert protected.name in warning
     assert set(tmp_path.iterdir()) == {protected, renamed, new}
 
 
 def test_the_new_backup_survives_a_clock_that_was_set_back(tmp_path):
     new, _, latest = (dated(tmp_path, day) for day in (1, 2, 3))
-    verify_and_prune(new, 2)
+    verify_and_prune(new, Policy(2))
     assert set(tmp_path.iterdir()) == {new, latest}
 
 
@@ -153,7 +164,7 @@ def test_a_damaged_new_backup_deletes_no_older_one(tmp_path):
     good, new = dated(tmp_path, 1), dated(tmp_path, 2)
     new.write_bytes(new.read_bytes()[:-20])
     with pytest.raises(NotDoneError, match="failed verification"):
-        verify_and_prune(new, 1)
+        verify_and_prune(new, Policy(1))
     assert list(tmp_path.iterdir()) == [good]
 
 
@@ -172,9 +183,20 @@ def test_the_scheduled_command_keeps_seven_backups(install, start_main, redpaxos
     header = BackupFile(io.BytesIO(first.read_bytes())).header
     first.unlink()
     older = [dated(directory, day, header) for day in range(1, 10)]
-    assert redpaxos(*arguments, env=variables).exit_code == 0
+    result = redpaxos(*arguments, env=variables)
+    assert result.exit_code == 0
+    assert sorted(result.stdout.splitlines()[1:]) == [f"deleted {path.name}" for path in older[:3]]
+    assert sorted(directory.iterdir())[:-1] == older[-6:]
+
+    # Erasures have caused many full backups on one day. The next run may be on a new day, and then drops one more.
+    burst = [directory / f"main-20200109T1{hour}0000Z.backup" for hour in range(7)]
+    for path in burst:
+        write_file(path, [header, Summary()])
+    before = set(directory.iterdir())
+    (report,) = lines_of(redpaxos(*arguments, "-o", "json", env=variables))
     kept = sorted(directory.iterdir())
-    assert kept[:-1] == older[-6:]
+    assert set(map(Path, report["deleted"])) == before - set(kept)
+    assert before - {*kept, older[3]} == {older[-1], *burst[:2]}
 
     for node in nodes[1:]:
         node.end(signal.SIGKILL)
@@ -185,7 +207,8 @@ def test_the_scheduled_command_keeps_seven_backups(install, start_main, redpaxos
 def test_the_incremental_unit_and_job_are_the_daily_ones_with_one_more_option():
     unit = dict(service("redpaxos-backup-incremental.service"))
     before, after = unit["execstart"].split(" --incremental")
-    assert unit | {"execstart": before + after} == dict(service("redpaxos-backup.service"))
+    retries = {"restart": "on-failure", "restartsec": "15min"}  # The incremental unit's timer is sooner than that.
+    assert unit | {"execstart": before + after} | retries == dict(service("redpaxos-backup.service"))
     _, daily, frequent = (each["spec"] for each in yaml.safe_load_all((DEPLOY / "kubernetes-backup.yaml").read_text()))
     pod = frequent["jobTemplate"]["spec"]["template"]["spec"]
     pod["containers"][0]["args"].remove("--incremental")

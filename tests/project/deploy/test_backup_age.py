@@ -39,6 +39,24 @@ def test_the_script_judges_full_and_incremental_backups_separately(tmp_path, ful
     assert (result.returncode, result.stdout.splitlines()) == (exit_code, metrics)
 
 
+@pytest.mark.needs("Linux")
+@pytest.mark.parametrize(
+    ("full_hours", "incremental_hours", "exit_code"),
+    [([27, -1], [], 1), ([-9000], [], 1), ([1], [2, -1], 1), ([1], [-1], 1), ([1, -1], [0, -1], 0), ([-0.01], [], 0)],
+)
+def test_the_script_ignores_files_from_the_future(tmp_path, full_hours, incremental_hours, exit_code):
+    now = datetime.now(UTC)
+    metrics = []
+    for metric, suffix, ages in (FULL, ".backup", full_hours), (INCREMENTAL, "-0123abcd.increment", incremental_hours):
+        times = [now - timedelta(hours=age) for age in ages]
+        for time in times:
+            (tmp_path / f"main-{time:%Y%m%dT%H%M%SZ}{suffix}").touch()
+        if ages:
+            metrics.append(f"{metric} {int(times[0].timestamp()) if ages[0] > -1 else 0}")
+    result = subprocess.run(["sh", DEPLOY / "backup-age.sh", tmp_path], capture_output=True, text=True, check=False)
+    assert (result.returncode, result.stdout.splitlines()) == (exit_code, metrics)
+
+
 @pytest.mark.needs("promtool")
 @pytest.mark.parametrize(
     ("times", "alerts"),
@@ -53,6 +71,9 @@ def test_the_script_judges_full_and_incremental_backups_separately(tmp_path, ful
         ({FULL: 2 * HOUR, INCREMENTAL: 25 * HOUR}, ["IncrementOld"]),
         ({FULL: 2 * HOUR, JOB_CREATED: 0}, ["IncrementOld"]),
         ({FULL: 2 * HOUR, JOB_CREATED: 0, JOB_SUCCEEDED: 26.5 * HOUR}, []),
+        ({FULL: 28 * HOUR, INCREMENTAL: 28 * HOUR}, ["Old", "IncrementOld"]),
+        ({f'{FULL}{{instance="n{hours}"}}': hours * HOUR for hours in (0, 28)}, ["Old"]),
+        ({f'{FULL}{{instance="n{hours}"}}': hours * HOUR for hours in (2, 28)}, []),
     ],
 )
 @pytest.mark.slow
