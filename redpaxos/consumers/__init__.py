@@ -16,6 +16,7 @@ probes      calls parked entries again
 abandoned   tracks abandoned calls, and counts their late successes
 losses      decides which calls are recorded
 failures    counts and logs failed calls
+redaction   removes the error messages that may quote an erased value
 shares      changes the record: advances positions, divides the shards, and parks streams
 commits     writes under a worker's claim, and watches for the writes of others
 keys        reads and writes a consumer's keys

@@ -16,6 +16,8 @@ from redpaxos.support.extras import Extensible, extra_property, extras_of, with_
 class ParkedStream(Struct, frozen=True):
     """A stream that waits at a failed entry. `error` has the exception's type and message, cut to 200 characters.
 
+    Erasing the entry replaces the message with `<erased>`, and so does a wipe after a trim.
+
     To give up on all such entries::
 
         for parked in consumer.status().parked:
@@ -77,13 +79,18 @@ def all_statuses(store: KeyValueStore, log_reader: LogReader, timeout: float) ->
 
 def check_trim(store: KeyValueStore, before: int, timeout: float) -> None:
     """Raise RejectedError if a consumer needs an entry below this revision."""
-    try:
-        consumers = _read_all(store, timeout)
-    except RejectedError:
-        return  # Nodes without a key-value store have no consumers.
+    consumers = stored_consumers(store, timeout)
     if names := [stored.name for stored in consumers if stored.record.next_revision < before]:
         problem = f"these consumers need entries before revision {before}: {', '.join(names)}"
         raise RejectedError(f"{problem}; let them catch up, delete them, or force the trim")
+
+
+def stored_consumers(store: KeyValueStore, timeout: float) -> list[StoredConsumer]:
+    """Return all consumers. Nodes without a key-value store have none."""
+    try:
+        return _read_all(store, timeout)
+    except RejectedError:
+        return []
 
 
 def _read_all(store: KeyValueStore, timeout: float) -> list[StoredConsumer]:

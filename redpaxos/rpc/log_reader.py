@@ -245,19 +245,33 @@ class LogReader:
             raise OtherClusterError(f"{problem}: {advice} ({self._thread.where})")
 
     def entries(
-        self, from_revision: int | None, *, follow: bool, node: str, needs_quorum: bool, timeout: float
+        self,
+        from_revision: int | None,
+        *,
+        follow: bool,
+        node: str,
+        needs_quorum: bool,
+        timeout: float,
+        is_limited: bool = False,
     ) -> Iterator[Entry]:
         """Yield the entries starting at a revision, or at the oldest entry if the revision is None.
 
-        See Client.entries().
+        See Client.entries(). A read that `is_limited` may never reach the end, so it reports a missing quorum first.
         """
-        read = partial(self._entries_from, follow=follow, node=node, needs_quorum=needs_quorum, timeout=timeout)
+        read = partial(
+            self._entries_from,
+            follow=follow,
+            node=node,
+            needs_quorum=needs_quorum,
+            timeout=timeout,
+            is_limited=is_limited,
+        )
         if from_revision is not None:
             return read(from_revision)
         return skip_trimmed(read, self.trimmed_end)
 
     def _entries_from(
-        self, from_revision: int, *, follow: bool, node: str, needs_quorum: bool, timeout: float
+        self, from_revision: int, *, follow: bool, node: str, needs_quorum: bool, timeout: float, is_limited: bool
     ) -> Iterator[Entry]:
         if checked_revision(from_revision) < self.trimmed_end:
             raise TrimmedError(self.first_revision(node=node, needs_quorum=needs_quorum, timeout=timeout))
@@ -276,6 +290,8 @@ class LogReader:
             received = None
             if needs_quorum and page.entries and not self._check_erasures(source, page, end, budget):
                 continue
+            if is_limited and end.failure is not None:
+                raise end.failure
             for entry in page.entries:
                 yield entry
                 revision = entry.revision + 1

@@ -99,3 +99,9 @@ def test_an_import_erases_no_existing_value(client):
     for problem, line in lines.items():
         assert problem in run("import -", input=json.dumps(line)).stderr
     assert (erased(client), client.end_revision()) == ([], 4)
+
+
+@pytest.mark.slow
+def test_a_wipe_without_the_history_names_that_option(client):
+    results = [run("wipe"), run("wipe --history")]
+    assert [(each.exit_code, "--history" in each.stderr) for each in results] == [(0, True), (0, False)]

@@ -289,8 +289,6 @@ def test_a_read_that_needs_a_quorum_takes_no_page_from_a_node_that_lacks_an_eras
         assert next(read(client, node=missed_erasure.behind)).json == b'"secret"'
         texts = [entry.json for entry in read(client, needs_quorum=True, timeout=60)]
         assert texts == [b"<erased>", b'"kept"', b"<erased>"]
-        if read is VALUE_READS["followed log"]:
-            return  # Its limit ends the read before the missing quorum is reported.
         with pytest.raises(NotDoneError):
             list(read(client, node=missed_erasure.behind, needs_quorum=True, timeout=0.1))
 
@@ -301,6 +299,19 @@ def test_without_a_quorum_a_read_that_needs_one_yields_what_the_node_has_and_the
         assert next(entries).value == VALUES[0]
         with pytest.raises(NotDoneError, match=NO_QUORUM):
             next(entries)
+
+
+@pytest.mark.parametrize("start", [1, None])
+def test_without_a_quorum_a_read_with_a_limit_fails_before_its_first_entry(survivor, start):
+    async def read_async():
+        return await anext(redpaxos.asyncio.Client(client).log(start, needs_quorum=True, limit=1, timeout=0.3))
+
+    with survivor.connect() as client:
+        assert next(client.log(start, node=survivor.behind, limit=1)).value == VALUES[0]
+        with pytest.raises(NotDoneError):
+            next(client.log(start, needs_quorum=True, limit=1, timeout=0.3))
+        with pytest.raises(NotDoneError):
+            asyncio.run(read_async())
 
 
 def test_without_a_quorum_it_yields_nothing_from_a_node_that_knows_of_erasures():

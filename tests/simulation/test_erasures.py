@@ -27,6 +27,12 @@ EVENTS = {
 }
 
 
+@pytest.fixture
+def recorded_schedule(monkeypatch):
+    """Leave out the reads of the consumers, whose messages would change the schedule that a seed has found."""
+    monkeypatch.setattr("redpaxos.consumers.redaction.stored_consumers", lambda *_: [])
+
+
 def test_only_erased_values_go():
     """Run each kind of fault in both layouts, and then more seeds until every event has occurred."""
     fired = Counter()
@@ -42,6 +48,7 @@ def test_only_erased_values_go():
 
 
 @pytest.mark.parametrize("seed", [7310961, 8420809], ids=["votes at two ballots", "a damaged vote"])
+@pytest.mark.usefixtures("recorded_schedule")
 def test_the_others_recover_a_damaged_row_that_only_the_leader_has_learned(seed):
     result = run(seed)
     assert result.violation is None, result.report()
@@ -66,6 +73,7 @@ def test_a_wipe_waits_for_an_acceptor_that_is_cut_off():
     assert result.fired["value searched for"]
 
 
+@pytest.mark.usefixtures("recorded_schedule")
 def test_a_node_that_an_interrupted_wipe_has_missed_deletes_its_damaged_vote():
     result = run(20998)
     assert result.violation is None, result.report()

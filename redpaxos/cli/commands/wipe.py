@@ -10,15 +10,20 @@ from redpaxos.cli.repeated import CheckedCommand
 
 
 @click.command(cls=CheckedCommand)
+@click.option("--history", is_flag=True, help="Also remove the former values of keys, which a watch needs to resume.")
 @click.option("--skip-absent", is_flag=True, help="Wipe the running nodes, although the others keep the values.")
 @click.option("--forget", multiple=True, metavar="NODE", help="Stop expecting this non-member, whose disk is gone.")
 @client_options(timeout=3600.0)
-def wipe(*, skip_absent: bool, forget: tuple[str, ...], cluster: Cluster, timeout: float, as_json: bool) -> None:
+def wipe(
+    *, history: bool, skip_absent: bool, forget: tuple[str, ...], cluster: Cluster, timeout: float, as_json: bool
+) -> None:
     """Remove erased and trimmed values from the nodes' files.
 
     One node at a time pauses to rebuild its files, and needs twice their size in free disk space. The command is safe
     to interrupt and to repeat. --timeout limits the whole wipe.
     """
     with cluster.connect() as client:
-        nodes = client.wipe(skip_absent=skip_absent, forget=forget, progress=say, timeout=timeout)
+        nodes = client.wipe(history=history, skip_absent=skip_absent, forget=forget, progress=say, timeout=timeout)
+    if not history:
+        say("the former values of keys remain, including the errors of consumers; --history removes them too")
     print_result({"wiped": nodes}, f"wiped {', '.join(nodes)}; earlier backups keep the values", as_json=as_json)

@@ -1,0 +1,100 @@
+"""No stored error quotes an erased or trimmed value."""
+
+import asyncio
+
+import pytest
+
+import redpaxos.asyncio
+from redpaxos import NotDoneError
+from redpaxos.consumers.keys import ConsumerKeys
+
+REDACTED = "ValueError: <erased>"
+
+
+def quote(entry):
+    raise ValueError(entry.value)
+
+
+def errors(workers):
+    return [each.error for each in workers.status().parked]
+
+
+def test_an_erasure_removes_only_its_own_messages_and_leaves_the_streams_parked(workers, client):
+    client.append_to_streams({"ann": ["secret", "next"], "bob": ["secret"], "eve": ["twelve"]})
+    workers.drain(quote, attempts=1)
+    client.erase([1])
+    assert errors(workers) == [REDACTED, "ValueError: secret", "ValueError: twelve"]
+    asyncio.run(redpaxos.asyncio.Client(client).stream("bob").erase())
+    assert errors(workers) == [REDACTED, REDACTED, "ValueError: twelve"]
+    workers.billing.skip(3)
+    assert workers.billing.retry("ann") == 1
+    workers.drain()
+    assert [(call.stream, call.version) for call in workers.calls] == [("ann", 2)]
+
+
+def test_an_abandoned_call_stays_marked_as_such(workers, client, released):
+    workers.append(1)
+    workers.drain(lambda entry: released.wait(60), time_limit=0.05)
+    client.erase([1])
+    assert "may still be running" in errors(workers)[0]
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("remove", [lambda client: client.erase([1]), lambda client: client.trim(2, force=True)])
+def test_a_worker_stores_no_message_for_an_entry_that_has_lost_its_value(workers, client, remove, is_async):
+    client.stream("ann").append("secret")
+    workers.drain(lambda entry: (remove(client), quote(entry)), attempts=1, is_async=is_async)
+    assert errors(workers) == [REDACTED]
+
+
+@pytest.mark.parametrize("is_deleted", [False, True])
+def test_the_consumer_may_change_during_an_erasure(workers, client, monkeypatch, caplog, is_deleted):
+    def write_second(*arguments):
+        monkeypatch.setattr(ConsumerKeys, "write_record", write)
+        if is_deleted:
+            workers.billing.delete()
+        else:
+            workers.billing.skip(2)
+        return write(*arguments)
+
+    workers.append(2)
+    workers.drain(quote, attempts=1)
+    write = ConsumerKeys.write_record
+    monkeypatch.setattr(ConsumerKeys, "write_record", write_second)
+    client.erase([1])
+    assert [each.error for status in client.consumers() for each in status.parked] == ([] if is_deleted else [REDACTED])
+    assert "until a wipe" not in caplog.text
+
+
+@pytest.mark.slow
+def test_a_wipe_removes_the_messages_that_a_trim_or_an_outage_has_left(workers, client, monkeypatch, caplog):
+    def fail(*_):
+        raise NotDoneError("no leader")
+
+    workers.append(3)
+    workers.drain(quote, attempts=1)
+    client.trim(2, force=True)
+    with monkeypatch.context() as patch:
+        patch.setattr(ConsumerKeys, "write_record", fail)
+        client.erase([2])
+        with pytest.raises(NotDoneError, match="the wipe is incomplete"):
+            client.wipe()
+    assert "until a wipe" in caplog.text
+    client.wipe()
+    assert errors(workers) == [REDACTED, REDACTED, "ValueError: 0"]
+
+
+@pytest.mark.slow
+def test_a_message_that_is_about_to_be_stored_does_not_outlast_a_wipe(workers, client, monkeypatch):
+    def write_late(keys, stored, *rest):
+        if stored.record.parked:
+            monkeypatch.setattr(ConsumerKeys, "write_record", write)
+            client.erase([1])
+            client.wipe()
+        return write(keys, stored, *rest)
+
+    write = ConsumerKeys.write_record
+    monkeypatch.setattr(ConsumerKeys, "write_record", write_late)
+    workers.append(1)
+    workers.drain(quote, attempts=1)
+    assert errors(workers) == [REDACTED]

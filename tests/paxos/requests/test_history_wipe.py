@@ -1,0 +1,38 @@
+"""A wipe may ask the leader to drop the history of the keys."""
+
+import pytest
+
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
+from redpaxos.paxos.messages.local import Erased, Propose
+from redpaxos.paxos.messages.log import EntriesErased, EraseEntries
+from redpaxos.paxos.releases import HISTORY_WIPE_RELEASE
+from redpaxos.paxos.requests.erasing import EraseHandler
+from redpaxos.paxos.values import OpenSession, Operations, Upgrade
+from tests.paxos.requests.retention_node import leading
+
+
+@pytest.fixture
+def leader():
+    """Return a leader whose store has the revisions 1 to 3."""
+    node = leading()
+    node.receive(Propose((Upgrade(HISTORY_WIPE_RELEASE), OpenSession("c", 1, 10**7))))
+    node.context.releases.cluster = HISTORY_WIPE_RELEASE
+    node.receive(Propose((Operations(1, 1, 1, KEY_VALUE, (encode(Put("key", b"value")),) * 3),)))
+    return node
+
+
+@pytest.mark.parametrize(("history_end", "start"), [(0, 1), (3, 3), (4, 4)])
+def test_only_the_requested_changes_are_dropped_and_a_repeat_is_confirmed(leader, history_end, start):
+    for _ in range(2):
+        assert EntriesErased(7) in leader.receive(EraseEntries(7, (), history_end), "c")
+        assert leader.replica.executor.key_value.history_start_for(10**6) == start
+
+
+def test_a_leader_that_has_yet_to_execute_those_changes_does_not_answer(leader):
+    assert leader.receive(EraseEntries(7, (), 5), "c") == []
+
+
+def test_the_erasure_of_another_wipe_confirms_nothing(leader):
+    handler = leader.roles.role(EraseHandler)
+    assert handler.handle("c", EraseEntries(7, (), 4)).send_local
+    assert not handler.handle("p1", Erased(())).send
