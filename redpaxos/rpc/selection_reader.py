@@ -229,7 +229,8 @@ class SelectionReader:
 
 def wildcard_warning(prefix: str) -> str:
     """Return the warning for a prefix that ends in an asterisk, and has matched nothing."""
-    remedy = f"use {literal!r}" if (literal := prefix.rstrip("*")) else "leave the prefix out"
+    literal = prefix.rstrip("*")
+    remedy = f"use {literal!r}" if literal else "leave the prefix out"
     return f"the prefix {prefix!r} has matched nothing, and its * is not a wildcard: {remedy}"
 
 
