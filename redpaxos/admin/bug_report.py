@@ -59,8 +59,8 @@ def shown_options(options: dict[str, Any]) -> dict[str, Any]:
 
 def changed_settings(settings: Settings) -> dict[str, Any]:
     """Return the settings that differ from their defaults."""
-    defaults = Settings().as_dict()
-    return {name: value for name, value in settings.as_dict().items() if value != defaults[name]}
+    defaults = Settings()
+    return {name: value for name, value in settings.as_dict().items() if value != getattr(defaults, name)}
 
 
 def server_findings(address: Address, cluster: str, servers: object) -> dict[str, str]:
