@@ -28,6 +28,7 @@ Shared definitions
     hooks          the optional hooks of a role
     groups         the log, and one group for each decree
     values         commands and operations, the batch in a slot, the entries of the log
+    headers        how an entry's headers are stored with its value
     notes          the versions and times that executing a slot assigns
     members        which nodes vote, and how one of them is replaced
     effects        a role's only output: records to write, messages to send, timers to set

@@ -13,5 +13,6 @@ repair              copies of chosen values, for a store whose own copy is damag
 wipes               the steps of a wipe, and each store's progress
 local               messages between the roles of one actor; never sent
 codec               encodes messages as frames
+detached            hides the headers of entries from older clients
 repeats             shortens an unchanged periodic frame to a few bytes
 """

@@ -20,6 +20,7 @@ from redpaxos.client import Client, thread_of
 from redpaxos.client.producer import ID_CHARACTERS, Producer, has_outcome
 from redpaxos.decisions import Decision
 from redpaxos.errors import ConflictError, IdUsedError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.paxos.headers import Headers, with_headers
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.producer_record import UnverifiedError
 from redpaxos.rpc.survey import survey
@@ -84,6 +85,7 @@ def import_lines(
     *,
     stream_name: str | None = None,
     if_version: int | None = None,
+    headers: Headers | None = None,
     as_json: bool,
 ) -> int:
     """Append the file's lines, print a summary, and return the exit code.
@@ -100,7 +102,7 @@ def import_lines(
             import_id = import_id or default_id(path, is_file=is_file)
             resume = f"repeat the command with --id {import_id} to resume without duplicates"
             if contents is not None:
-                _check_sizes(stream, contents, client, import_id, stream_name, timeout=timeout)
+                _check_sizes(stream, contents, client, import_id, stream_name, headers=headers, timeout=timeout)
             producer = client.producer(
                 id=import_id,
                 stream=stream_name,
@@ -111,7 +113,7 @@ def import_lines(
             try:
                 with progress_bar(contents.value_count if contents else None) as advance:
                     tally = _Tally(start_revision, advance)
-                    _send_all(stream if is_file else interruptible(stream, tally.check), producer, tally)
+                    _send_all(stream if is_file else interruptible(stream, tally.check), producer, tally, headers)
             except KeyboardInterrupt:
                 say(f"interrupted: {resume}")
                 raise
@@ -152,10 +154,18 @@ def _checked_contents(file: BinaryIO) -> _Contents:
 
 
 def _check_sizes(
-    file: BinaryIO, contents: _Contents, client: Client, import_id: str, stream_name: str | None, *, timeout: float
+    file: BinaryIO,
+    contents: _Contents,
+    client: Client,
+    import_id: str,
+    stream_name: str | None,
+    *,
+    headers: Headers | None,
+    timeout: float,
 ) -> None:
     """Raise RejectedError if a line that is not imported yet exceeds the nodes' size limit. Otherwise rewind."""
-    limit_bytes = _size_limit(client, contents.largest_bytes, timeout)
+    header_bytes = len(with_headers([b""], headers)[0])
+    limit_bytes = _size_limit(client, contents.largest_bytes + header_bytes, timeout) - header_bytes
     if contents.largest_bytes <= limit_bytes:
         return
     # The limit may have been higher when earlier lines were imported.
@@ -165,6 +175,7 @@ def _check_sizes(
         for index, (number, value) in enumerate(values):
             if index >= imported_count and len(value) > limit_bytes:
                 problem = f"line {number} has {len(value)} bytes, more than the nodes' value_bytes allows"
+                problem += " beside the headers" if headers else ""
                 advice = _advice_on(value) if contents.value_count == 1 else ""
                 raise RejectedError(f"{problem}; nothing was appended{advice}")
     file.seek(0)
@@ -189,7 +200,7 @@ def _advice_on(value: Raw) -> str:
     return array_advice(chr(memoryview(value)[0]))
 
 
-def _send_all(stream: BinaryIO, producer: Producer, tally: _Tally) -> None:
+def _send_all(stream: BinaryIO, producer: Producer, tally: _Tally, headers: Headers | None) -> None:
     """Send the lines. An input that consists of one array is valid, but is probably not meant as one value."""
     advice = ""
     with producer, closing(read_values(stream)) as values:
@@ -197,7 +208,7 @@ def _send_all(stream: BinaryIO, producer: Producer, tally: _Tally) -> None:
             advice = "" if index else _advice_on(value)
             if not index and looks_exported(value):
                 say("warning: each whole line becomes a value; to keep streams and ids, use redpaxos log import")
-            tally.pending.append((number, producer.send(value)))
+            tally.pending.append((number, producer.send(value, headers=headers)))
             tally.collect()
     tally.collect()
     if advice and tally.appended_count:

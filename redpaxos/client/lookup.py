@@ -1,5 +1,7 @@
 """Find out whether the log has an entry with an id, without proposing anything."""
 
+from uuid import UUID
+
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.messages.log import IdStatus
 from redpaxos.rpc.arguments import checked_id
@@ -46,11 +48,12 @@ class Lookup(Extensible, frozen=True):
         return self.revision is not None
 
 
-def look_up(thread: ClientThread, command_id: str, timeout: float) -> Lookup:
+def look_up(thread: ClientThread, command_id: str | UUID, timeout: float) -> Lookup:
     """Implement Client.lookup()."""
     if not command_id:  # checked_id() would generate one.
         raise RejectedError(f"expected the id of a proposal, found {command_id!r}")
-    position = thread.run(thread.engine.reads.look_up, checked_id(command_id), timeout)
+    command_id = checked_id(command_id)
+    position = thread.run(thread.engine.reads.look_up, command_id, timeout)
     revision = position.revision or None
     found = Lookup(command_id, position.status, revision, position.is_trimmed, position.first_id_revision)
     return with_extras(found, {"is_producer": True}) if position.is_producer else found

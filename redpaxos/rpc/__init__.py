@@ -18,6 +18,7 @@ The caller's side
     kv_messages  validates and encodes the arguments of key-value calls
     log_reader   reads the log, page by page
     selection_reader  reads one stream, or the log by prefix or time
+    spans        the hooks for tracing
     outages      retries a read that has no time limit
     restores     the error for an operation during the restore of a backup
 

@@ -35,7 +35,7 @@ class Extensible(_ExtrasSlot, Struct, frozen=True):
         return *reduced, (None, carrier)
 
     def __setstate__(self, state: tuple[None, OrderedDict[str, Any]]) -> None:
-        with_extras(self, vars(state[1]))
+        with_extras(self, {**vars(state[1]), **state[1]})
 
     def __copy__(self) -> Self:
         copied: Self = super().__copy__()  # type: ignore[misc] # msgspec's types omit this method.

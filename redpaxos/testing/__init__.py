@@ -3,6 +3,7 @@
 cluster        nodes in this process, which a test can stop, start and cut off
 network        a network for a test's textbook actors
 json_channels  publishes proposals for both, and keeps the answers
+entries        makes an entry without a cluster
 fake_server    creates the fakeredis server of both
 contract       the tests that every transport has to pass
 inbox          keeps what a transport delivers, and waits for it
@@ -11,9 +12,10 @@ inbox          keeps what a transport delivers, and waits for it
 import sys
 
 from redpaxos.testing.cluster import LocalCluster
+from redpaxos.testing.entries import make_entry
 from redpaxos.testing.network import LocalNetwork
 
 if "pytest" in sys.modules:  # So a failed assertion of the contract shows its values.
     sys.modules["pytest"].register_assert_rewrite("redpaxos.testing.contract")
 
-__all__ = ["LocalCluster", "LocalNetwork"]
+__all__ = ["LocalCluster", "LocalNetwork", "make_entry"]

@@ -41,7 +41,7 @@ def import_all() -> None:
         if pinned.marker is None or pinned.marker.evaluate():
             installed = metadata.version(pinned.name)
             assert installed in pinned.specifier, f"{pinned} is required, but {installed} is installed"
-            importlib.import_module(pinned.name.replace("-", "_"))
+            importlib.import_module(pinned.name.removesuffix("-api").replace("-", "_"))
     for module in pkgutil.walk_packages(redpaxos.__path__, "redpaxos."):
         try:
             importlib.import_module(module.name)

@@ -20,6 +20,7 @@ from redpaxos.admin.backup.file import (
     MachineRecord,
     Record,
     Summary,
+    marked,
     read_header,
     write_file,
     write_records,
@@ -95,12 +96,14 @@ def save(
             "or save the rest with --allow-missing-machines"
         )
     entries = state.sparse_entries() if is_sparse else state.entries()
+    if header.format <= SPARSE_FORMAT:
+        entries = _unerased(entries)
     records: Iterator[Record] = chain(
         [header],
         tracked(state.saved_keys(), progress, "saving keys", moment.key_count),
         tracked(_pieces(images), progress, "saving state machine chunks"),
         streams,
-        tracked(entries if header.format > SPARSE_FORMAT else _unerased(entries), progress, "saving log entries"),
+        marked(tracked(entries, progress, "saving log entries")),
         tracked(state.decrees(), progress, "saving decrees"),
         [state.summary],
     )

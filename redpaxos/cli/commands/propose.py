@@ -29,6 +29,24 @@ _string_option = click.option(
 )
 
 
+def _parse_headers(context: click.Context, parameter: click.Parameter, texts: tuple[str, ...]) -> dict[str, str] | None:
+    from redpaxos.paxos.errors import MalformedError
+    from redpaxos.paxos.headers import with_headers
+
+    headers: dict[str, str] = {}
+    for text in texts:
+        name, separator, value = text.partition("=")
+        if not name or not separator:
+            raise click.BadParameter("expected NAME=VALUE, such as type=placed")
+        if headers.setdefault(name, value) != value:
+            raise click.BadParameter(f"{name!r} is given twice, but a header has one value")
+    try:
+        with_headers([b""], headers)
+    except MalformedError as error:
+        raise click.BadParameter(str(error)) from error
+    return headers or None
+
+
 @click.command(cls=CheckedCommand)
 @click.argument("value", required=False)
 @click.option("--lines", type=FilePath(), metavar="FILE", help="Append each line of a JSON Lines file, or - for stdin.")
@@ -45,6 +63,14 @@ _string_option = click.option(
     metavar="N",
     help="Append only if the log's last entry has this revision; 0 if it has never had one.",
 )
+@click.option(
+    "--header",
+    "headers",
+    multiple=True,
+    callback=_parse_headers,
+    metavar="NAME=VALUE",
+    help="Store this header beside the value, or beside each line. May be repeated.",
+)
 @_id_option
 @_string_option
 @client_options()
@@ -55,6 +81,7 @@ def propose(
     stream: str | None,
     if_version: int | None,
     if_last_revision: int | None,
+    headers: dict[str, str] | None,
     request_id: str | None,
     as_string: bool,
     cluster: Cluster,
@@ -78,7 +105,7 @@ def propose(
     If --id was already used for a different value or stream, prints that entry, appends nothing and exits with 3. A
     conflict with --if-version or --if-last-revision also exits with 3. Exits with 4 if nothing was appended, and with 5
     if the outcome is unknown. With -o json, prints the fields group, slot, revision, id, value, ballot, time and mine,
-    and for a stream also stream and version.
+    and for a stream also stream and version. An entry with headers has the field headers.
 
     --lines appends one JSON value for each line, in order, and ignores blank lines. Repeat the command to resume: it
     skips the lines that were imported with the same --id, which defaults to the file's name, and exits with 3 if one of
@@ -113,6 +140,7 @@ def propose(
             timeout,
             stream_name=stream,
             if_version=if_version,
+            headers=headers,
             as_json=as_json,
         )
     if value is None:
@@ -123,12 +151,15 @@ def propose(
     code = ExitCode.DONE
     with cluster.connect() as client, _repeatable(request_id):
         try:
-            if stream is None:
-                decision = client.propose(proposal, id=request_id, if_last_revision=if_last_revision, timeout=timeout)
-            else:
-                [decision] = client.stream(stream).append(
-                    proposal, if_version=if_version, id=request_id, timeout=timeout
-                )
+            decision = client.propose(
+                proposal,
+                id=request_id,
+                if_last_revision=if_last_revision,
+                stream=stream,
+                if_version=if_version,
+                headers=headers,
+                timeout=timeout,
+            )
         except IdUsedError as error:
             other = "value" if error.decision.stream == (stream or "") else "entry"
             say(f"id {request_id} was already used for another {other}, which is printed; VALUE was not appended")

@@ -3,6 +3,7 @@
 import pytest
 
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.headers import with_headers
 from redpaxos.paxos.messages.backups import OVERTAKEN, LoadLog, ReadBackup, Section
 from redpaxos.paxos.messages.local import Chosen, Expired
 from redpaxos.paxos.notes import decode_notes
@@ -220,3 +221,8 @@ def test_loaded_entries_get_their_own_versions_and_times_or_none():
 def test_streams_and_times_are_not_loaded_before_the_upgrade_is_finalized(loaded):
     node = restoring(APPEND_RELEASE)
     assert "streams and times need release 8" in node.receive(LoadLog(7, 1, (loaded,)))[0].problem
+
+
+def test_headers_are_not_loaded_before_the_upgrade_is_finalized():
+    loaded = Append("", with_headers([b"1"], {"a": "b"}))
+    assert "headers need release 11" in restoring(STREAM_RELEASE).receive(LoadLog(7, 1, (loaded,)))[0].problem
