@@ -47,6 +47,16 @@ def test_only_erased_values_go():
     pytest.fail(f"no run had {EVENTS - fired.keys()}")
 
 
+def test_headers_live_and_die_with_their_values():
+    fired = Counter()
+    for seed in range(2 * len(KINDS), 3 * len(KINDS)):
+        result = run(seed)
+        assert result.violation is None, result.report()
+        fired += result.fired
+    paths = "LogPage", "SelectedPage", "BackupPage", "Outcome", "JSON text"
+    assert fired.keys() >= {f"headers in {path}" for path in paths}
+
+
 @pytest.mark.parametrize("seed", [7310961, 8420809], ids=["votes at two ballots", "a damaged vote"])
 @pytest.mark.usefixtures("recorded_schedule")
 def test_the_others_recover_a_damaged_row_that_only_the_leader_has_learned(seed):

@@ -11,6 +11,7 @@ from collections import Counter
 import msgspec
 
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.headers import bare, join
 from redpaxos.paxos.messages.wire import NO_PREDECESSOR, Outcome, OutcomeKind, SubmitAppend
 from redpaxos.paxos.values import ERASED, Append, Entry, LogCommand
 from redpaxos.simulation.checkers.facts import Fail, Group, Refusal, as_append, streams_of
@@ -37,12 +38,13 @@ class ChosenText(msgspec.Struct):
     last_versions: dict[str, int] | None = None
     differs: bool = False
     repeated: bool = False
+    headers: msgspec.Raw = msgspec.Raw()
 
     @property
     def entry(self) -> Entry:
         """Return the entry that the text shows."""
         value = ERASED if self.erased and not self.value else bytes(self.value)
-        content = self.id or "", value, self.count
+        content = self.id or "", join(bytes(self.headers), value), self.count
         return Entry(self.revision, self.slot, self.ballot, *content, self.time, self.stream, self.version)
 
 
@@ -171,7 +173,8 @@ class AppendChecker:
         last_versions = {entry.stream: entry.version for entry in entries} if text.count and text.stream else None
         if text.last_versions != last_versions:
             return f"its last versions are {last_versions}, not {text.last_versions}"
-        is_same = executed.values == append.values and streams_of(executed) == streams_of(append)
+        has_same_values = list(map(bare, executed.values)) == list(map(bare, append.values))
+        is_same = has_same_values and streams_of(executed) == streams_of(append)
         # With the same id, values and streams it is the same proposal, which may have had other conditions.
         is_own = is_same if append.id else executed == append
         if not text.repeated and not is_own:

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import is_decree
+from redpaxos.paxos.headers import bare
 from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.slots.forms import Form, form_by_header
 from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
@@ -137,10 +138,10 @@ class Group:
         return replace(entry, value=self.entries[entry.revision - 1].value) if is_masked else entry
 
     def trimmed_forms(self, entry: Entry) -> set[bytes]:
-        """Return the placeholders that a response may carry for a trimmed entry, alone or as part of a batch."""
+        """Return what a response may carry for a trimmed entry: a placeholder, or the value without its headers."""
         start = next(revision for revision in range(entry.revision, 0, -1) if revision in self.appended)
         together = {digests[entry.revision - start] or NO_DIGEST for digests in self._possible_digests(start)}
-        return {trimmed_value(entry.value), *together}
+        return {trimmed_value(entry.value), bare(entry.value), *together}
 
     def _possible_digests(self, start: int) -> set[tuple[bytes, ...]]:
         """Return the trimmed forms of the command at this revision. A wipe may have preceded the trim."""

@@ -11,8 +11,10 @@ from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.effects import ACCEPTORS
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.headers import MARK, has_headers
 from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.log import ReadSelection, SelectedPage
+from redpaxos.paxos.messages.detached import attached
+from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, SlotsPage
 from redpaxos.paxos.messages.membership import OtherCluster, StoreRegistered
 from redpaxos.paxos.messages.reads import LeaderConfirmed
 from redpaxos.paxos.messages.repeats import FrameReader
@@ -38,6 +40,8 @@ from redpaxos.paxos.messages.wire import (
     WireMessage,
 )
 from redpaxos.paxos.published.channels import CHOSEN, REJECTED, reply_channel
+from redpaxos.paxos.releases import HEADERS_RELEASE
+from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.storage.truncated_slots import assign_slots
 from redpaxos.simulation.checkers.appends import ChosenText, RejectedText
 from redpaxos.simulation.checkers.facts import shown
@@ -86,6 +90,9 @@ class MessageChecker:
         # Only a node's own frames are checked: a client has no store, and garbage may forge a sender.
         if envelope.store_id and envelope.source == endpoint.name.removesuffix(CLONE):
             self._check_release(envelope, channel)
+            self._check_no_stored_headers(envelope)
+            if envelope.release < HEADERS_RELEASE:
+                envelope = replace(envelope, messages=tuple(map(attached, envelope.messages)))
             # Each copy of a store has facts of its own.
             from_disk = replace(
                 envelope, store_id=self._invariants.incarnation_tracker.key_of(envelope.store_id, envelope.incarnation)
@@ -158,10 +165,25 @@ class MessageChecker:
                 "releases", f"the log names release {release}, member {envelope.source} has {envelope.offer}"
             )
 
+    def _check_no_stored_headers(self, envelope: Envelope) -> None:
+        """Check that a client gets a value in its stored form only where it will split off the headers."""
+        for message in (group_message.message for group_message in envelope.messages):
+            if isinstance(message, SlotsPage):
+                commands = (command for slot in message.slots for command in commands_in(decode_batch(slot.value)))
+                values = [value for command in commands for value in command.values]
+            elif envelope.release < HEADERS_RELEASE and isinstance(message, LogPage | SelectedPage | Outcome):
+                values = [entry.value for entry in message.entries]
+            else:
+                continue
+            if has_headers(values):
+                self._invariants.fail("wire", f"{envelope.source} sends headers inside a value: {render(message)}")
+
     def _check_json(self, who: str, channel: str, payload: bytes) -> None:
         """Check a response on `chosen`, on `rejected` or on a reply channel."""
         reply = channel.removeprefix(self._reply_prefix) if channel.startswith(self._reply_prefix) else ""
-        if self._invariants.requests.pages.is_read(reply):
+        if b'"value":' + MARK in payload:
+            self._invariants.fail("wire", f"{who} publishes headers inside a value: {render(payload)}")
+        elif self._invariants.requests.pages.is_read(reply):
             self._invariants.requests.pages.check_text(who, reply, payload)
         elif channel == self._rejected_channel or (reply and "reason" in msgspec.json.decode(payload)):
             self._invariants.requests.appends.check_rejected(who, reply, _rejected_decoder.decode(payload))

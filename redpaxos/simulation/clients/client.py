@@ -40,6 +40,7 @@ from redpaxos.errors import (
 from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE
 from redpaxos.paxos.groups import LOG, decree_group, members_group
+from redpaxos.paxos.headers import bare, has_headers, headers_of
 from redpaxos.paxos.messages.codec import Codec
 from redpaxos.paxos.messages.decrees import ForgetDecrees
 from redpaxos.paxos.messages.log import ReadSelection, SelectedPage, Selection
@@ -165,6 +166,8 @@ class SimulatedClient:
 
     def _count_and_send(self, target: str, group: str, message: WireMessage) -> bool:
         """Send a message for the engine, and count requests to detect a client that retries without backoff."""
+        if self._plan.release:
+            self.engine.connection.release = min(self.engine.connection.release, self._plan.release)
         is_sent = self._send(target, group, message)
         # _check_pauses() compares this count with the time that the request took.
         if is_sent and isinstance(message, Submit | SubmitAppend | Query):
@@ -215,9 +218,9 @@ class SimulatedClient:
 
     def _command(self, request: Request) -> LogCommand:
         """Return the command that a request proposes. The result is meaningless for other verbs."""
-        if request.verb not in APPEND_VERBS or not (
-            request.values or request.after or request.parts or request.revision_offset is not None
-        ):
+        has_condition = request.after or request.revision_offset is not None
+        needs_append = request.values or request.parts or has_condition or has_headers([request.value])
+        if request.verb not in APPEND_VERBS or not needs_append:
             return Command(request.id, request.value)
         append = Append(request.id, request.values or (request.value,), bool(request.values), after=request.after)
         append = replace(append, parts=tuple(self._part(append, part) for part in request.parts))
@@ -362,7 +365,8 @@ def group_of(request: Request) -> str:
 
 def _append_payload(command: LogCommand, reply: str) -> bytes:
     """Return the JSON text of an append, without the fields that it does not use."""
-    append = as_append(command)
+    headers = list(map(headers_of, command.values))
+    append = replace(as_append(command), values=tuple(map(bare, command.values)))
     fields = [b'"values": [%b]' % b", ".join(append.values) if append.is_batch else b'"value": %b' % append.values[0]]
     optional = {"id": append.id, "reply": reply, "if_last_revision": append.if_last_revision, "after": append.after}
     if len(append.parts) == 1:
@@ -374,6 +378,8 @@ def _append_payload(command: LogCommand, reply: str) -> bytes:
             for part in append.parts
         ]
         fields = [b'"appends": %b' % json.dumps(parts).encode()]
+    if any(headers):
+        fields.append(b'"headers": %b' % json.dumps(headers if len(headers) > 1 else headers[0]).encode())
     fields += [f'"{name}": {json.dumps(value)}'.encode() for name, value in optional.items() if value not in ("", None)]
     return b"{%b}" % b", ".join(fields)
 

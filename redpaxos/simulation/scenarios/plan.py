@@ -166,6 +166,8 @@ class ClientPlan(Struct, frozen=True):
     expiry_seconds: float = 60.0
     # The client repeats an operation after this time without a response.
     patience_seconds: float = 0.25
+    # The highest release in which the client sends frames, and so gets its responses; 0 for the current one.
+    release: int = 0
 
 
 class Plan(Struct, frozen=True):

@@ -10,11 +10,12 @@ from functools import cache
 import msgspec
 
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.headers import bare, has_headers, join
 from redpaxos.paxos.messages.backups import BackupPage
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.log import SlotsPage
 from redpaxos.paxos.messages.wire import Heartbeat
-from redpaxos.paxos.releases import ERASE_RELEASE
+from redpaxos.paxos.releases import ERASE_RELEASE, HEADERS_RELEASE
 from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.values import ERASED
 from redpaxos.simulation.world.cluster import PRODUCTION
@@ -120,21 +121,28 @@ class HidingChecker:
             # The general checkers do not read these two kinds of page.
             if isinstance(message, SlotsPage | BackupPage) and revision >= self._log.first_revision:
                 is_masked = value == ERASED and revision in self._log.erased
-                if not is_masked and value != self._log.entries[revision - 1].value:
+                stored = self._log.entries[revision - 1].value
+                if not is_masked and value != (bare(stored) if isinstance(message, SlotsPage) else stored):
                     self._invariants.fail(SURVIVAL, f"{node.name} sends {value} for revision {revision} in a {path}")
 
     def _check_json(self, node, channel, text):
         for entry in text.get("entries", [text] if text.get("group") == LOG and "slot" in text else []):
             if "value" not in entry and WITH_ERASED not in channel:
                 self._invariants.fail(HIDING, f"{node.name} sends {entry} to a reader that expects a value")
-            self._check_hidden(node, "JSON text", entry["revision"], msgspec.json.encode(entry.get("value")))
+            headers = msgspec.json.encode(entry["headers"]) if "headers" in entry else b""
+            value = join(headers, msgspec.json.encode(entry.get("value")))
+            self._check_hidden(node, "JSON text", entry["revision"], value)
 
     def _check_hidden(self, node, path, revision, value):
+        if has_headers([value]):
+            self._fired[f"headers in {path}"] += 1
+            if self._invariants.release < HEADERS_RELEASE:
+                self._invariants.fail("releases", f"the log has headers at release {self._invariants.release}")
         slot = self._log.erased.get(revision)
         actor = replica_actor(node)
         if slot is None or actor is None:
             return
-        if value != self._log.entries[revision - 1].value:
+        if not has_headers([value]) and value != bare(self._log.entries[revision - 1].value):
             self._fired[f"hidden in {path}"] += 1
             return
         leak = f"{node.name} sends the value of revision {revision} in a {path}, which slot {slot} has erased"

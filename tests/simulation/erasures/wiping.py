@@ -80,8 +80,10 @@ class WipeChecker:
     def check(self, nodes):
         """Search the nodes that the wipe has returned. Return the number of values that must be gone."""
         entries = self._log.entries
-        values = {entry.value for entry in entries if entry.revision in self._revisions}
-        values -= {entry.value for entry in entries if entry.revision not in self._revisions}
+        values = {text for each in entries if each.revision in self._revisions for text in VALUE.findall(each.value)}
+        values -= {
+            text for each in entries if each.revision not in self._revisions for text in VALUE.findall(each.value)
+        }
         values -= {value for _, batch in self._votes() - self._earlier_votes for value in VALUE.findall(batch)}
         for disk in (disk for node in nodes for disk in node.disks.values()):
             for place, content in _contents(disk):

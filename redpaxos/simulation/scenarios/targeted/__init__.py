@@ -12,6 +12,7 @@ networks           several Redis servers, which fail one by one, and links that 
 upgrades           nodes of two releases, and upgrades
 appends            conditional, batched and ordered appends
 streams            appends to streams, reads of streams, prefixes and times, and wrong wall clocks
+headers            appends with headers, and clients that are too old for them
 damage             lost page writes, and bits that flip unnoticed in rows and keys
 layouts            separate and mixed roles, stores in memory, and replaced proposers and learners
 forgetting         truncated and trimmed logs, ids that expire, forgotten decrees

@@ -1,0 +1,34 @@
+"""Give headers to the appends of a plan, and let some clients be too old for them."""
+
+from collections.abc import Callable
+from random import Random
+
+from msgspec.structs import replace
+
+from redpaxos.paxos.headers import with_headers
+from redpaxos.paxos.releases import HEADERS_RELEASE
+from redpaxos.simulation.scenarios.plan import APPEND_VERBS, Plan, Request
+
+
+def adding_headers(plan: Plan, rng: Random, label_of: Callable[[bytes], str] = bytes.hex) -> Plan:
+    """Return the plan with headers on most values. Each has its value's label, and differs from those of a retry."""
+
+    def stored(value: bytes) -> bytes:
+        headers = {"label": label_of(value), "try": f"\n{rng.randrange(3)}"} if rng.random() < 0.7 else {}
+        return with_headers([value], headers)[0]
+
+    def changed(request: Request) -> Request:
+        if request.verb not in APPEND_VERBS:
+            return request
+        if request.values:
+            return replace(request, values=tuple(map(stored, request.values)))
+        return replace(request, value=stored(request.value))
+
+    clients = []
+    for client in plan.clients:
+        is_writer = any(request.verb in APPEND_VERBS for request in client.requests)
+        if rng.random() < (0.15 if is_writer else 0.5):
+            clients.append(replace(client, release=HEADERS_RELEASE - 1))
+        else:
+            clients.append(replace(client, requests=tuple(map(changed, client.requests))))
+    return replace(plan, clients=tuple(clients))
