@@ -6,7 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Annotated, Any
 
-from events import PREFIX, Event
+from events import ERASED, PREFIX, Event
 from fastapi import FastAPI, Header, HTTPException, Request
 from fastapi.responses import JSONResponse
 from projection import Projection
@@ -45,7 +45,7 @@ async def append_event(
     stream = cluster.stream(PREFIX + order)
     event_id = f"{stream.name}/{idempotency_key}"
     history = [entry async for entry in stream.read(needs_quorum=True)]
-    if any(entry.is_erased for entry in history):
+    if any(entry.is_erased or entry.value == ERASED for entry in history):
         raise HTTPException(410, "the order is erased")
     status = history[-1].value["type"] if history else "new"
     is_retry = any(entry.id == event_id for entry in history)
@@ -54,6 +54,18 @@ async def append_event(
     # The condition fails if another request has appended since the read.
     (entry,) = await stream.append(event.model_dump(mode="json"), if_version=len(history), id=event_id)
     return {"version": entry.version}
+
+
+@app.delete("/orders/{order}", status_code=204)
+async def erase_order(request: Request, order: str) -> None:
+    """Erase an order from the log and from the projection. A retry finishes an interrupted erasure."""
+    cluster: redpaxos.asyncio.Client = request.state.cluster
+    stream = cluster.stream(PREFIX + order)
+    if not await stream.last_version():
+        raise HTTPException(404, "there is no such order")
+    # Consumers are not notified of an erasure, so a last event tells them.
+    (last,) = await stream.append(ERASED, id=f"erase/{order}")
+    await stream.erase(before=last.version)
 
 
 @app.get("/orders")

@@ -6,6 +6,7 @@ from typing import Annotated, ClassVar, Literal
 from pydantic import BaseModel, Field, TypeAdapter
 
 PREFIX = "order/"  # Each order is a stream, such as order/7.
+ERASED = {"type": "erased"}  # The only event that remains of an erased order.
 
 
 class Placed(BaseModel):

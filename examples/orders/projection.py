@@ -5,7 +5,7 @@ from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from typing import Any
 
-from events import EVENT, PREFIX, Placed
+from events import ERASED, EVENT, PREFIX, Placed
 
 from redpaxos import Decision
 
@@ -35,6 +35,10 @@ class Projection:
                 (version,) = db.execute("SELECT version FROM orders WHERE id = ?", (order,)).fetchone() or (0,)
                 if entry.version <= version:
                     continue
+                if entry.value == ERASED:
+                    # The version stays, so that a repeated event cannot bring the order back.
+                    db.execute("REPLACE INTO orders (id, version) VALUES (?, ?)", (order, entry.version))
+                    continue
                 event = EVENT.validate_json(entry.json)
                 if isinstance(event, Placed):
                     row = order, event.item, str(event.total)
@@ -45,11 +49,12 @@ class Projection:
 
     def orders(self) -> list[dict[str, Any]]:
         with self._transaction() as db:
-            return [dict(row) for row in db.execute("SELECT * FROM orders ORDER BY id")]
+            return [dict(row) for row in db.execute("SELECT * FROM orders WHERE status IS NOT NULL ORDER BY id")]
 
     @contextmanager
     def _transaction(self) -> Iterator[sqlite3.Connection]:
         """Open a connection for each use, because the callers run on different threads."""
         with closing(sqlite3.connect(self._path)) as db, db:
+            db.execute("PRAGMA secure_delete = ON")  # Otherwise the file would keep erased orders.
             db.row_factory = sqlite3.Row
             yield db

@@ -8,6 +8,8 @@ from app import app
 from fastapi.testclient import TestClient
 from projection import Projection
 
+from redpaxos.testing import make_entry
+
 PLACED = {"type": "placed", "item": "tea", "total": "4.50"}
 PAID = {"type": "paid"}
 CANCELLED = {"type": "cancelled", "reason": "too late"}
@@ -61,6 +63,27 @@ def test_a_bad_event_does_not_delay_other_orders(http, redpaxos_nodes):
     post(http, PLACED, "a")
     post(http, PAID, "b")
     wait_for_orders(http, [PAID_ORDER])
+
+
+def test_an_erased_order_leaves_the_log_and_the_projection(http, redpaxos_nodes):
+    post(http, PLACED, "a")
+    post(http, PAID, "b")
+    wait_for_orders(http, [PAID_ORDER])
+    assert [http.delete("/orders/7").status_code for _ in range(2)] == [204, 204]
+    wait_for_orders(http, [])
+    history = redpaxos_nodes.connect().stream("order/7").read(needs_quorum=True)
+    assert [entry.is_erased for entry in history] == [True, True, False]
+    assert post(http, PLACED, "c").status_code == 410
+
+
+def test_a_repeated_event_does_not_bring_an_erased_order_back(tmp_path):
+    placed = make_entry(PLACED, stream="order/7", version=1)
+    erased = make_entry({"type": "erased"}, stream="order/7", version=2)
+    projection = Projection(tmp_path / "orders.sqlite3", "cluster")
+    for entry in (placed, erased, placed):
+        projection.apply([entry])
+    assert projection.orders() == []
+    assert b"tea" not in (tmp_path / "orders.sqlite3").read_bytes()
 
 
 def test_the_projection_ignores_repeated_entries(redpaxos_cluster, tmp_path):

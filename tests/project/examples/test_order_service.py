@@ -80,7 +80,7 @@ def test_the_services_own_tests_pass(folder):
     command = [sys.executable, "-m", "pytest", "-Werror", "-p", "redpaxos.simulation.pytest_plugin"]
     done = subprocess.run(command, cwd=folder, env=ENVIRONMENT, capture_output=True, text=True, check=False)
     assert done.returncode == 0, done.stdout + done.stderr
-    assert "6 passed" in done.stdout
+    assert "8 passed" in done.stdout
 
 
 def test_one_command_runs_the_service_on_an_embedded_cluster(folder):
