@@ -98,6 +98,7 @@ MUTANTS = [
     (("juggle",), "No such command 'juggle'; see redpaxos --help"),
     (("put", "a", "1"), "No such command 'put'. Did you mean redpaxos kv put? See redpaxos --help"),
     (("run", "n1"), "Did you mean redpaxos node run or redpaxos lock run or redpaxos gateway run or redpaxos sim run?"),
+    (("run", "acceptor", "a1"), "Did you mean redpaxos actor run or"),
     (("stat",), "Did you mean 'status'? See redpaxos --help"),
 ]
 
@@ -272,7 +273,9 @@ def test_help_and_version_are_printed(redpaxos: Redpaxos) -> None:
     assert redpaxos().exit_code == 2
 
 
-@pytest.mark.parametrize("group", ["", "node", "log", "kv", "lock", "lead", "member", "quota", "once", "decree", "sim"])
+@pytest.mark.parametrize(
+    "group", ["", "actor", "node", "log", "kv", "lock", "lead", "member", "quota", "once", "decree", "sim"]
+)
 def test_no_command_in_a_list_is_cut_off_in_80_columns(redpaxos: Redpaxos, group: str) -> None:
     listed = redpaxos(*group.split(), "--help", terminal_width=80).stdout.partition(
         "Commands:" if group else "Run Paxos:"

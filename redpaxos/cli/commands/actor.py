@@ -32,7 +32,7 @@ def _class_path(context: click.Context, parameter: click.Parameter, kind: str) -
 
 @click.group()
 def actor() -> None:
-    """Run one Pykka actor: a proposer, acceptor or learner, or your subclass."""
+    """Run one Pykka actor: a proposer, acceptor or learner."""
 
 
 @actor.command(cls=CheckedCommand)

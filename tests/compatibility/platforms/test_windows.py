@@ -132,7 +132,9 @@ def test_the_simulator_runs_in_several_processes(python):
     python("-m", "redpaxos", "sim", "run", "--runs", "2", "--jobs", "2")
 
 
-@pytest.mark.parametrize("command", ["node run n1 --members n1 --data-dir data", "gateway run", "demo"])
+@pytest.mark.parametrize(
+    "command", ["node run n1 --members n1 --data-dir data", "actor run acceptor a1 --members a1", "gateway run", "demo"]
+)
 def test_servers_refuse_in_one_line_and_create_nothing(python, tmp_path, monkeypatch, command):
     monkeypatch.setenv("REDPAXOS_REDIS", f"unix://{tmp_path}/none")
     monkeypatch.setenv("REDPAXOS_CLUSTER", "demo")

@@ -1,0 +1,213 @@
+"""`redpaxos actor run` as a process: its options, its shutdown, and classes that fail or hang."""
+
+import json
+import os
+import secrets
+import signal
+import sys
+from contextlib import ExitStack
+from functools import partial
+
+import pytest
+
+from redpaxos import connect
+from redpaxos.cli import cli
+from redpaxos.cli.demo.redis_server import start_child
+from tests.helpers.cluster import eventually
+from tests.helpers.command_line import DEADLINE_SECONDS, NodeProcess, Output
+from tests.helpers.forks import Fork
+from tests.helpers.servers import RedisServer
+
+pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
+
+OWN = "tests.cli.own_actors"
+
+
+class Command(NodeProcess):
+    """Any command as a process. Its standard output is read only if `is_read`."""
+
+    def __init__(self, words, held, *, is_fork=True, is_read=True):
+        # With -P, the current directory is not on the path, as with the installed program.
+        program = [sys.executable, "-P", "-m", "redpaxos", *words]
+        start = partial(Fork, words) if is_fork else partial(start_child, program)
+        (out, to_out), (log, to_log) = os.pipe(), os.pipe()
+        self.process = start(to_out, errors=to_log)
+        os.close(to_out)
+        os.close(to_log)
+        self.pipe = os.fdopen(out, "rb")
+        self.log = Output(os.fdopen(log, "rb"))
+        self.out = Output(self.pipe) if is_read else self.log
+        held.callback(self.pipe.close)
+        held.callback(self.end, signal.SIGKILL)
+
+
+@pytest.fixture
+def run(redis_server, tmp_path, monkeypatch, request):
+    """Return a function that starts an actor in an empty directory. The cluster's only acceptor is a1."""
+    monkeypatch.syspath_prepend(request.config.rootpath)
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("REDPAXOS_CLUSTER", f"actors-{secrets.token_hex(4)}")
+    monkeypatch.setenv("REDPAXOS_REDIS", redis_server.unix_url)
+    monkeypatch.setenv("REDPAXOS_MEMBERS", "a1")
+    monkeypatch.setenv("REDPAXOS_ACTOR_RUN_STOP_TIMEOUT", "60")
+    with ExitStack() as held:
+        yield lambda *words, group="actor", **how: Command([group, "run", *words], held, **how)
+
+
+def test_it_has_every_option_and_variable_of_node_run():
+    def options(group):
+        return {(*each.opts, each.envvar) for each in cli.commands[group].commands["run"].params}
+
+    assert options("actor") ^ options("node") == {("kind", None), ("--stop-timeout", None)}
+
+
+def test_a_subscriber_gets_the_log_and_a_leader_hands_over_before_it_stops(run, tmp_path):
+    (tmp_path / "patient.toml").write_text("[settings]\nelection_timeout_seconds = 3")
+    run = partial(run, "--config", "patient.toml")
+    run("acceptor", "a1").await_ready()
+    leader = run(f"{OWN}:Polite", "p1")
+    learner = run(f"{OWN}:Orders", "l1")
+    with connect(timeout=DEADLINE_SECONDS) as client:
+        client.propose("soup")
+        run("proposer", "p2").await_ready()
+        eventually(lambda: list(client.log(node="p2")))
+    assert leader.end(signal.SIGTERM) == 0
+    assert "the last entry is from p2" in leader.out.read_text()
+    learner.out.await_text("goodbye")
+    assert learner.end(signal.SIGINT) == 0
+    assert learner.out.read_text().endswith("cooking goodbye\nthe orders end\nthe kitchen closes\n")
+    assert "actor l1 has stopped" in learner.last_line
+    assert (tmp_path / "redpaxos-data/l1/log.sqlite3").exists()
+
+
+def test_actors_and_nodes_take_turns_on_their_directories(run):
+    for revision, group in enumerate(("actor", "node", "actor"), start=1):
+        flag = ["--roles"] if group == "node" else []
+        started = [run(*flag, "acceptor", "a1", group=group), run(*flag, "proposer", "p1", group=group)]
+        with connect(timeout=DEADLINE_SECONDS) as client:
+            assert client.propose(group).revision == revision
+        for each in started:
+            each.await_ready()
+            assert each.end(signal.SIGTERM) == 0
+
+
+def test_the_class_comes_from_the_current_directory_and_the_options_from_a_file(run, tmp_path):
+    (tmp_path / "shop.py").write_text("from redpaxos.textbook import Acceptor\nclass Own(Acceptor): ...")
+    (tmp_path / "a1.toml").write_text('name = "a1"\ndata_dir = "disk"\nlog_format = "json"\nhttp = "127.0.0.1:0"')
+    actor = run("shop:Own", "--config", "a1.toml", is_fork=False)
+    actor.await_ready()
+    assert actor.end(signal.SIGTERM) == 0
+    assert json.loads(actor.out.read_text()) == {"node": "a1", "cluster": os.environ["REDPAXOS_CLUSTER"], "event": "up"}
+    events = {json.loads(line)["event"] for line in actor.log.read_text().splitlines()}
+    assert events >= {"starting", "serving", "stopping", "stopped"}
+    assert (tmp_path / "disk/acceptor.sqlite3").exists()
+
+
+def test_an_actor_waits_for_redis_and_can_be_stopped_meanwhile(run):
+    server = RedisServer()
+    patient, stopped = (run("proposer", name, "--redis", server.url) for name in ("p1", "p2"))
+    for each in (patient, stopped):
+        each.log.await_text("retrying")
+    assert (stopped.end(signal.SIGTERM), stopped.out.read_text()) == (0, "")
+    with server:
+        patient.await_ready()
+
+
+def test_a_constructor_cannot_disable_the_shutdown(run):
+    actor = run(f"{OWN}:IgnoresSignals", "a1")
+    actor.await_ready()
+    assert actor.end(signal.SIGTERM) == 0
+
+
+def test_nothing_that_hangs_prevents_the_exit_or_the_other_actors_hooks(run):
+    kinds = ("HungActor", "HungHelper", "HungThread", "HungConstructor")
+    actors = [
+        run(f"{OWN}:{kind}", "a1", "--cluster", kind, "--data-dir", kind, "--stop-timeout", "2") for kind in kinds
+    ]
+    for actor in actors:
+        actor.out.await_text("hanging")
+        actor.process.terminate()
+    assert [actor.await_end() for actor in actors] == [0] * 4
+    assert ["the kitchen closes" in actor.out.read_text() for actor in actors] == [True, True, True, False]
+    assert "HungKitchen has not stopped" in actors[1].log.read_text()
+
+
+def test_a_late_reader_gets_all_that_the_application_prints(run):
+    actor = run(f"{OWN}:Loud", "a1", is_read=False)
+    actor.log.await_text("printing")
+    actor.process.terminate()
+    actor.log.await_text("is stopping")
+    assert actor.pipe.read().count(b"\n") == 30_001  # One line says that the actor is up.
+    assert actor.await_end() == 0
+
+
+def test_output_that_nobody_reads_does_not_prevent_the_exit(run):
+    actor = run(f"{OWN}:Loud", "a1", "--stop-timeout", "0.1", is_read=False)
+    actor.log.await_text("printing")
+    assert actor.end(signal.SIGTERM) == 0
+
+
+def test_a_failed_actor_ends_the_process_with_its_traceback(run):
+    actor = run(f"{OWN}:Fails", "a1")
+    assert actor.await_end() == 1
+    assert "the failure is noted" in actor.out.read_text()
+    assert "the kitchen closes" in actor.out.read_text()
+    assert "raise KeyError(message)" in actor.log.read_text()
+    assert actor.last_line.startswith("redpaxos: actor a1 has failed with KeyError: 'soup'")
+
+
+def test_an_actor_that_ends_without_a_signal_has_failed(run):
+    assert run(f"{OWN}:Exits", "a1").await_end() == 1
+
+
+def test_a_directory_in_use_is_refused_before_on_start(run):
+    run("acceptor", "a1").await_ready()
+    second = run(f"{OWN}:HungActor", "a1")
+    assert second.await_end() == 1
+    assert second.out.read_text() == "the kitchen closes\n"
+    assert "Traceback" not in second.log.read_text()
+
+
+def test_a_lost_disk_gets_its_remedy_in_terms_of_the_command_line(run):
+    run = partial(run, "--members", "a1,a2")
+    first, _ = run("acceptor", "a1"), run("acceptor", "a2")
+    with connect() as client:
+        eventually(lambda: [report["admitted"] for report in client.status()] == [True, True])
+    first.end(signal.SIGKILL)
+    successor = run("acceptor", "a1", "--data-dir", "empty")
+    assert successor.await_end() == 1
+    assert "with --waits" in successor.last_line
+    assert "Traceback" not in successor.log.read_text()
+
+
+@pytest.mark.parametrize(
+    ("words", "problem", "code"),
+    [
+        ("leader a1", "is not acceptor, proposer, learner or MODULE:CLASS", ""),
+        ("shop.py:Orders a1", "name the module instead", ""),
+        ("absent:Orders a1", "neither on the Python path nor in", ""),
+        ("imports:Orders a1", "No module named 'absent'", "import absent"),
+        ("typo:Orders a1", "SyntaxError", "class Orders("),
+        ("script:Orders a1", "SystemExit: 0", "raise SystemExit(0)"),
+        (f"{OWN}:Absent a1", "has no attribute 'Absent'", ""),
+        (f"{OWN}:Kitchen a1", "is not a subclass of Acceptor", ""),
+        (f"{OWN}:hang a1", "is not a subclass of Acceptor", ""),
+        (f"{OWN}:RaisesFirst a1", "cannot be constructed: KeyError", 'raise KeyError("DATABASE_URL")'),
+        (f"{OWN}:RaisesLast a1", "cannot be constructed: KeyError", 'raise KeyError("DATABASE_URL")'),
+        (f"{OWN}:NeedsMore a1", "must take (network, name, acceptors)", ""),
+        (f"{OWN}:OtherNetwork a1", "must pass the network", ""),
+        (f"{OWN}:Shop a2", "correct its name or --members", ""),
+        ("acceptor a1 --roles learner", "but --roles is learner", ""),
+        ("acceptor a1 --data-dir=", "must not be empty", ""),
+    ],
+)
+def test_a_usage_error_shows_only_the_users_code_and_leaves_nothing_on_disk(run, tmp_path, words, problem, code):
+    modules = {"imports.py": "import absent", "typo.py": "class Orders(", "script.py": "raise SystemExit(0)"}
+    for name, text in modules.items():
+        (tmp_path / name).write_text(text)
+    actor = run(*words.split())
+    assert actor.await_end() == 2
+    assert problem in actor.last_line
+    assert code in actor.log.read_text()
+    assert actor.log.read_text().count('  File "') == bool(code)
+    assert set(os.listdir(tmp_path)) - {"__pycache__"} == modules.keys()
