@@ -26,17 +26,19 @@ README = (EXAMPLES / "orders/README.md").read_text(encoding="utf-8")
 
 @pytest.fixture
 def folder(tmp_path):
-    for path in (*EXAMPLES.glob("orders/*.py"), EXAMPLES / "actor_process.py"):
+    for path in EXAMPLES.glob("orders/*.py"):
         shutil.copy(path, tmp_path)
     return tmp_path
 
 
 @contextmanager
 def running(folder, variables, *arguments):
-    """Yield a Python process, whose standard error goes to a file that is named after its last argument."""
+    """Yield a Python process, whose output goes to a file that is named after its last argument."""
     with (
         (folder / f"{arguments[-1]}.log").open("w") as log,
-        subprocess.Popen([sys.executable, *arguments], cwd=folder, env=ENVIRONMENT | variables, stderr=log) as process,
+        subprocess.Popen(
+            [sys.executable, *arguments], cwd=folder, env=ENVIRONMENT | variables, stdout=log, stderr=log
+        ) as process,
     ):
         try:
             yield process
@@ -70,9 +72,9 @@ def place_the_order_of_the_readme(request):
 
 
 def actors_of_the_manual():
-    """Return the role of each actor that the manual's commands start."""
-    (commands,) = [block.text for block in blocks("docs/actors.md") if "python actor_process.py" in block.text]
-    found = re.findall(r"(?:for name in (.*); do )?python actor_process.py (\w+) (\S+)", commands)
+    """Return the KIND of each actor that the manual's commands start."""
+    commands = "".join(block.text for block in blocks("docs/actors.md"))
+    found = re.findall(r"(?:for name in (.*); do )?redpaxos actor run (\S+) (\S+)", commands)
     return {name: role for names, role, only in found for name in (names or only).split()}
 
 
@@ -95,13 +97,15 @@ def test_one_command_runs_the_service_on_an_embedded_cluster(folder):
 def test_the_service_runs_on_six_actor_processes(folder, redis_server):
     variables = {"REDPAXOS_CLUSTER": "order-service", "REDPAXOS_REDIS": redis_server.url, "REDPAXOS_TIMEOUT": "120"}
     roles = actors_of_the_manual()
-    assert len(roles) == 6
+    assert len(roles) == 7  # The last one is the manual's subclass.
+    (shop,) = [block.text for block in blocks("docs/actors.md") if "class Orders" in block.text]
+    (folder / "shop.py").write_text(shop)
+    command = ("-m", "redpaxos", "actor", "run", "--members", "a1,a2,a3")
     with ExitStack() as stack, redpaxos.connect(env=variables) as client:
         actors = {
-            name: stack.enter_context(running(folder, variables, "actor_process.py", role, name))
-            for name, role in roles.items()
+            name: stack.enter_context(running(folder, variables, *command, role, name)) for name, role in roles.items()
         }
-        eventually(lambda: all("is running" in (folder / f"{name}.log").read_text() for name in roles), SECONDS)
+        eventually(lambda: all("is up" in (folder / f"{name}.log").read_text() for name in roles), SECONDS)
         with serving(folder, variables) as request:
             place_the_order_of_the_readme(request)
             actors.pop("p1").kill()
@@ -114,7 +118,9 @@ def test_the_service_runs_on_six_actor_processes(folder, redis_server):
             eventually(lambda: request("/orders/8/events", PLACED, "first") == {"version": 1}, SECONDS)
             eventually(lambda: request("/orders") == [ORDER | {"id": "8"}], SECONDS)
         assert not client.consumer("orders").status().workers
+        client.propose("soup")
+        eventually(lambda: "cooking soup" in (folder / "l2.log").read_text(), SECONDS)
         for name, process in actors.items():
             process.terminate()
             assert process.wait(SECONDS) == 0
-            assert f"{roles[name]} {name} has stopped" in (folder / f"{name}.log").read_text()
+            assert f"actor {name} has stopped" in (folder / f"{name}.log").read_text()

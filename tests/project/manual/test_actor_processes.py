@@ -1,4 +1,4 @@
-"""The manual's actor program runs in its production setup, with TLS, the ACL and signed messages."""
+"""Actor processes run in the manual's production setup, with TLS, the ACL and signed messages."""
 
 import json
 import os
@@ -87,13 +87,14 @@ def door(tmp_path, files, monkeypatch):
 @pytest.mark.timeout(600)
 @pytest.mark.needs("Linux", "openssl", "redis-server with TLS")
 def test_six_actor_processes_lose_nothing_while_each_is_killed(tmp_path, files, door):
-    program = printed("docs/actors.md", "sys.argv")
-    assert (ROOT / "examples/actor_process.py").read_text(encoding="utf-8").endswith(program)
+    """The example program starts each actor, and `actor run` takes over the directories of all but one."""
     with ExitStack() as stack:
 
-        def start(name):
+        def start(name, *, is_example):
             environment = os.environ | {"REDPAXOS_CREDENTIALS_FILE": str(files / f"{name}.login")}
-            command = [sys.executable, "-c", program, ROLES[name], name]
+            run = ["-m", "redpaxos", "actor", "run", "--data-dir", name, "--http", "127.0.0.1:0"]
+            program = [ROOT / "examples/actor_process.py"] if is_example else run
+            command = [sys.executable, *program, ROLES[name], name]
             process = stack.enter_context(subprocess.Popen(command, cwd=tmp_path, env=environment))
             stack.callback(process.kill)
             return process
@@ -101,7 +102,7 @@ def test_six_actor_processes_lose_nothing_while_each_is_killed(tmp_path, files, 
         def do_all_answer():
             return {report["node"] for report in client.status() if report.get("admitted", True)} == set(ROLES)
 
-        processes = {name: start(name) for name in ROLES}
+        processes = {name: start(name, is_example=True) for name in ROLES}
         client = stack.enter_context(redpaxos.connect(credentials_file=files / "app.login", timeout=SECONDS))
         eventually(do_all_answer, SECONDS)
         publisher = Publisher(door)
@@ -112,7 +113,7 @@ def test_six_actor_processes_lose_nothing_while_each_is_killed(tmp_path, files, 
             processes[name].kill()
             assert processes[name].wait() == -9
             publisher.await_progress()
-            processes[name] = start(name)
+            processes[name] = start(name, is_example=name == "p2")
             eventually(do_all_answer, SECONDS)
         publisher.stopping.set()
         publishing.result()
@@ -122,3 +123,6 @@ def test_six_actor_processes_lose_nothing_while_each_is_killed(tmp_path, files, 
             assert entries[: len(publisher.acknowledged)] == publisher.acknowledged
             assert entries == [(number + 1, number) for number in range(len(entries))]
         assert [process.poll() for process in processes.values()] == [None] * 6
+        for process in processes.values():
+            process.terminate()
+        assert [process.wait(SECONDS) for process in processes.values()] == [0] * 6
