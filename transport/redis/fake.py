@@ -3,7 +3,7 @@
 import threading
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
 import redis
 
@@ -33,6 +33,7 @@ class FakeRedisTransport:
         self._listening = connect(address)
         self._subscriptions = Subscriptions(MAX_PAYLOAD_BYTES)
         self._lock = threading.Lock()
+        self._is_disconnected = False
         self._thread = make_thread("transport fakeredis", self._run)
         self._thread.start()
 
@@ -65,8 +66,12 @@ class FakeRedisTransport:
     def close(self) -> None:
         """Stop the thread and close both connections; see Transport.close()."""
         self._subscriptions.is_stopped = True
-        if threading.current_thread() is not self._thread:
-            self._thread.join()
+        if threading.current_thread() is self._thread or not self._thread.is_alive():
+            return
+        with self._lock, suppress(redis.RedisError):
+            if not self._is_disconnected:  # A command would connect again.
+                self._listening.send_command("PING", check_health=False)  # Its reply wakes the thread.
+        self._thread.join()
 
     @contextmanager
     def _sending(self) -> Iterator[None]:
@@ -83,11 +88,12 @@ class FakeRedisTransport:
         """Run the delivery thread, and close both connections when it stops."""
         while not self._subscriptions.is_stopped:
             try:
-                if self._listening.can_read(_READ_SECONDS):
+                if self._listening.can_read(_READ_SECONDS) and not self._subscriptions.is_stopped:
                     reply = self._listening.read_response(disconnect_on_error=False)
                     self._subscriptions.dispatch(server=0, reply=reply)
             except redis.ConnectionError:  # A test has switched the server off, which keeps its subscriptions.
                 time.sleep(_READ_SECONDS)
         with self._lock:
+            self._is_disconnected = True
             self._publishing.disconnect()
             self._listening.disconnect()
