@@ -81,7 +81,7 @@ class GradualBootstrap:
 
     def note_leader_needed(self, connected: Collection[Node]) -> None:
         """Begin the first election, if all acceptors are connected. A failed attempt would delay the next."""
-        if not self.is_private or self._has_begun_election:
+        if not self.is_private:
             return
         names = {node.config.name for node in connected}
         with self._electing:
