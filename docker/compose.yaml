@@ -2,9 +2,8 @@
 #
 #   docker compose -f docker/compose.yaml up --wait
 #
-# `hello` proposes one value and then shows everything that is chosen (`... logs -f hello`). It is healthy once that
-# value is chosen, so that `--wait` ends with a cluster that has decided something, or fails. A node's own health does not ask for
-# that: an idle cluster is a healthy one.
+# `hello` proposes the first value of a new log, and then shows what is chosen (`... logs -f hello`). It is healthy once the
+# cluster is, so that `--wait` ends with a leader and a quorum, or fails. A node's own health check asks for neither.
 #
 # `down` keeps the nodes' disks. `down --volumes` deletes all three, which resets the cluster. A node whose volume alone is
 # lost comes back without its promises. It waits, and is not healthy, until `make replace NODE=n3` replaces it.
@@ -101,17 +100,18 @@ services:
     environment: {<<: *environment, PORT_PASSWORD: "${PORT_PASSWORD:-demo}"}
     ports: ["127.0.0.1::6380", "127.0.0.1::9400"]
 
-  # Its id makes the proposal safe to repeat: proposed twice, executed once, also after a restart. A one-shot service would be
-  # simpler, but compose fails `--wait` when any service exits, even successfully.
+  # A cluster that is full, or whose log has ever had an entry, may refuse the greeting, and is healthy all the same.
+  # A one-shot service would be simpler, but compose fails `--wait` when any service exits, even successfully.
   hello:
     <<: *redpaxos
     init: true
     entrypoint: [/bin/sh, -c]
     command:
       - |
-        until redpaxos propose --id hello "Hello, Paxos!" >/dev/null; do sleep 1; done
-        touch /tmp/chosen
-        exec redpaxos log tail --from 1
+        until redpaxos health; do sleep 1; done
+        redpaxos propose --id hello --if-last-revision 0 "Hello, Paxos!" >/dev/null 2>&1
+        touch /tmp/healthy
+        exec redpaxos log tail
     environment: *environment
     tmpfs: [/tmp]
     depends_on:
@@ -119,7 +119,7 @@ services:
       n2: {condition: service_healthy}
       n3: {condition: service_healthy}
     healthcheck:
-      test: [CMD, test, -e, /tmp/chosen]
+      test: [CMD, test, -e, /tmp/healthy]
       interval: 2s
       timeout: 2s
       start_period: 60s
