@@ -33,6 +33,8 @@ case "$*" in
     "buildx version") echo "$BUILDX" ;;
     version*) echo "$TROUBLE"; test -z "$TROUBLE" ;;
     *" build") echo "secret $REDPAXOS_PIP_SECRET"; cat "${REDPAXOS_PIP_SECRET:-/dev/null}" ;;
+    *" up --wait") test -z "$UNHEALTHY" ;;
+    *" ps --all") echo "$UNHEALTHY is unhealthy" ;;
 esac
 """
 
@@ -204,11 +206,11 @@ def test_the_alerts_fire_for_the_problems_that_the_health_check_reports(tmp_path
     subprocess.run(["promtool", "test", "rules", tmp_path / "test.yml"], check=True)
 
 
-def make_up(tmp_path, **variables):
+def make_up(tmp_path, script="up", **variables):
     (tmp_path / "docker").write_text(DOCKER)
     (tmp_path / "docker").chmod(0o755)
     environment = {"PATH": f"{tmp_path}:{os.defpath}", "COMPOSE": "2.29.1"} | variables
-    return subprocess.run([ROOT / "docker/up"], env=environment, capture_output=True, text=True, check=False)
+    return subprocess.run([ROOT / "docker" / script], env=environment, capture_output=True, text=True, check=False)
 
 
 @pytest.mark.parametrize(
@@ -227,6 +229,20 @@ def test_make_up_says_what_it_needs_before_it_builds(tmp_path, variables, need):
     result = make_up(tmp_path, **variables)
     assert (result.returncode, result.stdout) == (2, "")
     assert need in result.stderr
+
+
+@pytest.mark.parametrize(("script", "service"), [("up", "hello"), ("up-actors", "p1")])
+def test_a_failed_start_shows_which_service_is_unhealthy(tmp_path, script, service):
+    result = make_up(tmp_path, script, UNHEALTHY=service)
+    assert result.returncode == 2
+    assert f"{service} is unhealthy" in result.stderr
+    assert "PUBLISH" not in result.stdout
+
+
+def test_make_actors_prints_the_commands_of_its_compose_file(tmp_path):
+    pattern = re.compile(r"actors\.yaml exec .*")
+    publish, show = pattern.findall((ROOT / "docker/actors.yaml").read_text())
+    assert pattern.findall(make_up(tmp_path, "up-actors").stdout) == [publish, show]
 
 
 def test_make_up_publishes_the_addresses_of_the_manual_only_on_request(tmp_path):

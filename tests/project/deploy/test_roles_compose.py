@@ -1,4 +1,4 @@
-"""The Compose file with one container for each role. No engine runs here, so its commands run as processes."""
+"""The Compose files with one container for each role or actor. Their commands run as processes, without an engine."""
 
 import re
 import shlex
@@ -16,10 +16,30 @@ from tests.helpers.inbox import wait_until
 from tests.helpers.servers import free_port
 
 DOCKER = Path(__file__).parents[3] / "docker"
-TEXT = (DOCKER / "roles.yaml").read_text()
-COMPOSE = yaml.safe_load(TEXT)
+COMPOSE = yaml.safe_load((DOCKER / "roles.yaml").read_text())
 ROLES = {name: service for name, service in COMPOSE["services"].items() if name != "redis"}
 SECONDS = 120
+
+
+def extended(service):
+    """Return a service with all that it inherits from roles.yaml."""
+    if "extends" not in service:
+        return service
+    base = ROLES[service["extends"]["service"]]
+    return base | service | {"environment": base["environment"] | service["environment"]}
+
+
+def test_each_actor_extends_the_service_with_its_name_and_role():
+    actors = yaml.safe_load((DOCKER / "actors.yaml").read_text())
+    assert actors["name"] != COMPOSE["name"]
+    assert (actors["volumes"], actors["secrets"]) == (COMPOSE["volumes"], COMPOSE["secrets"])
+    for name in COMPOSE["services"]:
+        assert actors["services"][name]["extends"] == {"file": "roles.yaml", "service": name}
+    for name, service in ROLES.items():
+        role = service["command"][service["command"].index("--roles") + 1]
+        command = actors["services"][name]["command"]
+        assert command[:3] == ["actor", "run", role]
+        assert ("--waits" in command) == (role == "acceptor")
 
 
 def test_each_role_has_its_own_container_and_volume_and_the_members_are_the_acceptors():
@@ -46,40 +66,45 @@ def test_the_image_and_the_server_are_those_of_the_main_compose_file():
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_the_roles_become_healthy_choose_a_published_value_and_survive_kills(redis_server, tmp_path):
+@pytest.mark.parametrize("cluster", ["roles", "actors"])
+def test_the_roles_become_healthy_choose_a_published_value_and_survive_kills(redis_server, tmp_path, cluster):
     """It starts six interpreters, twice."""
-    ports = {name: free_port() for name in ROLES}
+    # Each variable takes its default.
+    text = re.sub(r"\$\{\w+:-(.*?)\}", r"\1", (DOCKER / f"{cluster}.yaml").read_text())
+    services = {name: extended(service) for name, service in yaml.safe_load(text)["services"].items() if name in ROLES}
+    ports = {name: free_port() for name in services}
 
     def localized(name, words):
         return [word.replace("0.0.0.0", "127.0.0.1").replace("9400", str(ports[name])) for word in words]
 
     def environment_of(name):
-        return ROLES[name]["environment"] | {
+        variables = services[name]["environment"]
+        return dict(zip(variables, localized(name, variables.values()), strict=True)) | {
             "REDPAXOS_REDIS": redis_server.url,
             "REDPAXOS_DATA_DIR": str(tmp_path / name),
         }
 
     def is_healthy(name):
-        _, *check = localized(name, ROLES[name]["healthcheck"]["test"])
+        _, *check = localized(name, services[name]["healthcheck"]["test"])
         return subprocess.run(check, capture_output=True, check=False).returncode == 0
 
     def up(stack):
         processes = {}
-        for name, service in ROLES.items():
+        for name, service in services.items():
             command = [sys.executable, "-m", "redpaxos", *localized(name, service["command"])]
             processes[name] = stack.enter_context(subprocess.Popen(command, env=environment_of(name)))
             stack.callback(processes[name].kill)
-        wait_until(lambda: all(map(is_healthy, ROLES)), "all roles are healthy", SECONDS)
+        wait_until(lambda: all(map(is_healthy, services)), "all roles are healthy", SECONDS)
         return processes
 
     # The two commands of the file's opening comment.
-    (_, _, *publish), (learner, _, *show) = map(shlex.split, re.findall(r"roles\.yaml exec (.*)", TEXT))
+    (_, _, *publish), (learner, _, *show) = map(shlex.split, re.findall(r"\.yaml exec (.*)", text))
 
     def learner_shows(value):
         command = [sys.executable, "-m", "redpaxos", *show]
         return value in subprocess.check_output(command, env=environment_of(learner), text=True)
 
-    with ExitStack() as stack, redpaxos.connect(redis_server.url, cluster="roles", timeout=SECONDS) as client:
+    with ExitStack() as stack, redpaxos.connect(redis_server.url, cluster=cluster, timeout=SECONDS) as client:
         processes = up(stack)
         redis_server.cli(*publish)
         wait_until(lambda: learner_shows("blue"), "the learner has the value", SECONDS)

@@ -11,6 +11,7 @@ import shlex
 import subprocess
 import sysconfig
 from pathlib import Path
+from string import Template
 
 from redpaxos.cli.child_process import die_with
 from tests.helpers.cluster import eventually
@@ -105,20 +106,26 @@ class Host:
 
     def _start_unit(self, unit: str) -> None:
         template, at, instance = unit.partition("@")
-        parser = configparser.ConfigParser(interpolation=None)
-        parser.read_string(
-            (self.root / f"etc/systemd/system/{template}{at}.service").read_text().replace("%i", instance)
-        )
+        folder = self.root / "etc/systemd/system"
+        # A drop-in repeats ExecStart, and the last value counts.
+        parser = configparser.ConfigParser(interpolation=None, strict=False)
+        for file in (folder / f"{template}{at}.service", *folder.glob(f"{unit}.service.d/*.conf")):
+            parser.read_string(file.read_text().replace("%i", instance))
         service = parser["Service"]
+        variables = {}
+        if "EnvironmentFile" in service:
+            lines = Path(self._localized(service["EnvironmentFile"])).read_text().splitlines()
+            variables = dict(line.split("=", 1) for line in lines)
+        command = Template(self._localized(service["ExecStart"])).safe_substitute(variables)
         (self.root / "var/lib" / service["StateDirectory"]).mkdir(parents=True, exist_ok=True)
-        process = self._spawn(unit, shlex.split(self._localized(service["ExecStart"])))
+        process = self._spawn(unit, shlex.split(command), **variables)
         if service.get("Type") == "oneshot":
             assert process.wait() == 0
 
-    def _spawn(self, unit: str, command: list[str]) -> "subprocess.Popen[bytes]":
+    def _spawn(self, unit: str, command: list[str], **variables: str) -> "subprocess.Popen[bytes]":
         self.services[unit] = subprocess.Popen(
             command,
-            env=self._environment,
+            env=self._environment | variables,
             stdin=subprocess.DEVNULL,
             preexec_fn=die_with(os.getpid()),  # noqa: PLW1509 - two system calls, which take no lock.
         )

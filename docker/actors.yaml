@@ -1,0 +1,68 @@
+# One container for each Pykka actor on one host: three acceptors, two proposers, a learner and a Redis server.
+# `make actors` starts them. Publish a proposal, and read it from the learner:
+#
+#   docker compose -f docker/actors.yaml exec redis redis-cli PUBLISH redpaxos:actors:propose '{"value": "blue"}'
+#   docker compose -f docker/actors.yaml exec l1 redpaxos log show --node l1
+#
+# Each service takes its image, volume, health check and hardening from roles.yaml. docs/deployment.md shows how to run
+# your own subclass, and how to replace a lost volume.
+name: redpaxos-actors
+
+x-actor: &actor
+  # This is longer than --stop-timeout, so that a process with a hung actor still closes its store.
+  stop_grace_period: 15s
+  environment:
+    REDPAXOS_CLUSTER: actors
+    # After bootstrap, set the ID from `redpaxos status`, so that empty volumes cannot start a second cluster.
+    # The empty value overrides an ID in roles.yaml, which belongs to another cluster.
+    REDPAXOS_CLUSTER_ID: ""
+    REDPAXOS_HTTP: 0.0.0.0:9400
+
+services:
+  redis:
+    extends: {file: roles.yaml, service: redis}
+
+  # With --waits, an acceptor that has lost its volume waits until `make replace ACTOR=a1` admits it again.
+  a1:
+    <<: *actor
+    extends: {file: roles.yaml, service: a1}
+    command: [actor, run, acceptor, a1, --waits]
+
+  a2:
+    <<: *actor
+    extends: {file: roles.yaml, service: a2}
+    command: [actor, run, acceptor, a2, --waits]
+
+  a3:
+    <<: *actor
+    extends: {file: roles.yaml, service: a3}
+    command: [actor, run, acceptor, a3, --waits]
+
+  # A proposer that has lost its volume has forgotten its ballots, so it needs a new name. Set that in docker/.env.
+  p1:
+    <<: *actor
+    extends: {file: roles.yaml, service: p1}
+    command: [actor, run, proposer, "${P1_NAME:-p1}"]
+
+  p2:
+    <<: *actor
+    extends: {file: roles.yaml, service: p2}
+    command: [actor, run, proposer, "${P2_NAME:-p2}"]
+
+  l1:
+    <<: *actor
+    extends: {file: roles.yaml, service: l1}
+    command: [actor, run, learner, l1]
+
+# `extends` does not bring along the volumes and secrets that a service names.
+volumes:
+  a1:
+  a2:
+  a3:
+  p1:
+  p2:
+  l1:
+
+secrets:
+  pip.conf:
+    file: ${REDPAXOS_PIP_SECRET:-/dev/null}

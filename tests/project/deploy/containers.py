@@ -1,0 +1,287 @@
+"""`make containers`: test the image and the Compose files on a Docker engine.
+
+It needs only the standard library, because redpaxos and its clients run in the containers.
+"""
+
+import json
+import shlex
+import signal
+import subprocess
+import sys
+import tempfile
+import time
+from contextlib import contextmanager
+from pathlib import Path
+
+from tests.project.deploy.sandbox import CheckError, Sandbox
+
+SECONDS = 120
+READ_LOGS = f"""
+import json, sys, redpaxos
+
+with redpaxos.connect(timeout={SECONDS}) as client:
+    logs = {{node: list(client.log(None, node=node, needs_quorum=True)) for node in sys.argv[1:]}}
+print(json.dumps({{node: [None if e.is_erased else e.value for e in log] for node, log in logs.items()}}))
+"""
+TRIM_AND_WIPE = f"""
+import redpaxos
+
+with redpaxos.connect(timeout={SECONDS}) as client:
+    client.erase([1, 2])
+    client.trim(2)
+    client.wipe()
+"""
+SHOP = """
+from redpaxos.textbook import Decided, Learner
+
+class Orders(Learner):
+    def on_receive(self, message):
+        if isinstance(message, Decided):
+            print("Orders received", message.value)
+        return super().on_receive(message)
+"""
+
+
+def expect(what, found, expected):
+    if found != expected:
+        raise CheckError(f"{what}: expected {expected!r}, and found {found!r}")
+
+
+def wait_for(what, attempt):
+    """Repeat an attempt until it has a result, and return that result."""
+    deadline = time.monotonic() + SECONDS
+    while not (result := attempt()):
+        if time.monotonic() > deadline:
+            raise CheckError(f"waited {SECONDS} s for {what}")
+        time.sleep(0.5)
+    return result
+
+
+def say(line):
+    print(line, flush=True)  # noqa: T201 - the command's output.
+
+
+@contextmanager
+def step(title):
+    began = time.monotonic()
+    try:
+        yield
+    except Exception:
+        say(f"  FAILED     {title}")
+        raise
+    say(f"  ok {time.monotonic() - began:4.0f} s  {title}")
+
+
+class Project:
+    """The containers of one Compose file. A `with` statement removes them and their volumes."""
+
+    def __init__(self, sandbox, file):
+        self.sandbox = sandbox
+        self.file = file
+        configuration = sandbox.configuration(file)
+        self.name = configuration["name"]
+        self.services = configuration["services"]
+        self.stateful = list(configuration["volumes"])
+        self.cluster = self.services[self.stateful[0]]["environment"]["REDPAXOS_CLUSTER"]
+        # The values that the log must have, with None for an erased one.
+        self.values = []
+
+    def __enter__(self):
+        say(f"{self.file}, as the project {self.name}")
+        return self
+
+    def __exit__(self, kind, error, traceback):
+        try:
+            if isinstance(error, Exception):
+                say(self.compose("ps --all") + self.compose("logs --tail 30 2>&1"))
+        finally:
+            self.compose("down --volumes --remove-orphans --timeout 0")
+
+    def compose(self, arguments):
+        return self.sandbox.run(f"docker compose -f {self.file} {arguments}")
+
+    def container(self, service):
+        return f"{self.name}-{service}-1"
+
+    def docker(self, command, *services):
+        return self.sandbox.run(f"docker {command} {' '.join(map(self.container, services))}")
+
+    def execute(self, service, *command):
+        return self.sandbox.run(shlex.join(["docker", "exec", self.container(service), *command]))
+
+    def publish(self, value, server="redis"):
+        """Publish a proposal with redis-cli, and repeat it until the cluster acknowledges it."""
+        request = json.dumps({"id": value, "value": value, "reply": value})
+        replies = self.sandbox.directory / "replies"
+
+        def is_chosen():
+            self.execute(server, "redis-cli", "PUBLISH", f"redpaxos:{self.cluster}:propose", request)
+            return '"revision":' in replies.read_text()
+
+        channel = f"redpaxos:{self.cluster}:reply:{value}"
+        command = ["docker", "exec", self.container(server), "redis-cli", "--raw", "SUBSCRIBE", channel]
+        with replies.open("w") as output, subprocess.Popen(command, stdout=output) as subscriber:
+            try:
+                wait_for(f"the acknowledgement of {request}", is_chosen)
+            finally:
+                subscriber.kill()
+        self.values.append(value)
+
+    def lose_volume(self, service):
+        self.compose(f"rm --stop --force {service}")
+        self.sandbox.run(f"docker volume rm --force {self.name}_{service}")
+
+    def check_hardening(self):
+        template = "{{.Config.User}} {{.HostConfig.ReadonlyRootfs}} {{.HostConfig.CapDrop}} {{.State.Health.Status}}"
+        found = self.docker(f"inspect --format '{template}'", *self.stateful).splitlines()
+        expect("user, read-only root, dropped capabilities and health", set(found), {"10001:10001 true [ALL] healthy"})
+
+    def check_stop(self, *services):
+        self.docker("stop", *services)
+        expect(f"the exit codes of {services}", self.docker("wait", *services).split(), ["0"] * len(services))
+
+    def check_logs(self, *nodes):
+        """Check that each node has every acknowledged value, once and in order."""
+        logs = json.loads(self.execute(self.stateful[0], "python", "-c", READ_LOGS, *nodes))
+        expect("the logs", logs, dict.fromkeys(nodes, self.values))
+
+
+def use_subclass(sandbox):
+    """Build the manual's image with a subclass, and make the learner run it."""
+    folder = sandbox.directory / "shop"
+    folder.mkdir()
+    (folder / "shop.py").write_text(SHOP)
+    (folder / "Dockerfile").write_text(sandbox.printed("FROM redpaxos"))
+    sandbox.run(f"docker build -t {sandbox.name}-shop shop")
+    file = sandbox.directory / "docker/actors.yaml"
+    file.write_text(
+        file.read_text().replace("    command: [actor, run, learner, l1]\n", sandbox.printed("image: shop"))
+    )
+
+
+def check_actors(sandbox, project):
+    with step("make actors, and publish as in the manual"):
+        sandbox.run("make actors")
+        project.check_hardening()
+        shown = sandbox.run(sandbox.printed("PUBLISH redpaxos:actors:propose"))
+        wait_for(
+            "the first value", lambda: "blue" in shown or "blue" in project.execute("l1", "redpaxos", "log", "show")
+        )
+        project.values.append("blue")
+    with step("replace an acceptor's volume"):
+        project.lose_volume("a3")
+        sandbox.run("make replace ACTOR=a3")
+    with step("kill another acceptor and a proposer, and publish"):
+        project.docker("kill", "a1", "p2")
+        project.publish("after-kill")
+    with step("stop each kind of actor with SIGTERM"):
+        project.check_stop("p1", "l1", "a2")
+    # p1 has led, so the acceptors remember its store.
+    with step("restart, with a renamed proposer and a subclassed learner on new volumes"):
+        sandbox.run("make down")
+        sandbox.run(f"docker volume rm {project.name}_p1 {project.name}_l1")
+        use_subclass(sandbox)
+        sandbox.run("echo P1_NAME=p3 >> docker/.env && make actors")
+        project.publish("after-restart")
+        wait_for("the subclass's output", lambda: "Orders received ['after-restart']" in project.docker("logs", "l1"))
+    with step("read everything back"):
+        project.check_logs("p3", "p2", "l1")
+    with step("kill the other proposer, and publish through the renamed one"):
+        project.docker("kill", "p2")
+        project.publish("through-p3")
+
+
+def check_nodes(sandbox, project):
+    def ask_port(port, command):
+        """Use the engine's loopback, because the engine may run on another machine."""
+        image = project.services["redis"]["image"]
+        return sandbox.run(
+            f"docker run --rm --network host {image} redis-cli -p {sandbox.ports[port]} {command}"
+        ).strip()
+
+    def await_hello(value):
+        wait_for(f"{value} in the log of hello", lambda: value in project.docker("logs", "hello"))
+
+    with step("make up PUBLISH=1, publish, and use the ports of publish.yaml"):
+        sandbox.run("make up PUBLISH=1")
+        project.check_hardening()
+        project.values.append("Hello, Paxos!")
+        project.publish("private")
+        await_hello("private")
+        expect("the Redis servers", [ask_port(port, "PING") for port in (6391, 6392)], ["PONG"] * 2)
+        expect("the gateway", ask_port(6380, "-a demo INCR count"), "1")
+    with step("replace a node's volume"):
+        project.lose_volume("n3")
+        sandbox.run("make replace NODE=n3")
+    with step("erase, trim and wipe"):
+        project.execute("n1", "python", "-c", TRIM_AND_WIPE)
+        project.values[:2] = [None]
+    with step("kill another node and a Redis server, and publish"):
+        project.docker("kill", "n1", "redis")
+        project.publish("after-kill", server="redis2")
+    with step("stop the gateway and a node with SIGTERM"):
+        project.check_stop("port", "n2")
+    with step("make down, make up, and read everything back"):
+        sandbox.run("make down; make up")
+        project.publish("after-restart")
+        await_hello("after-restart")
+        expect("wiped values in the log of hello", project.docker("logs", "hello").count("private"), 0)
+        project.check_logs("n1", "n2", "n3")
+    with step("back up and restore as in the manual, and read everything back"):
+        sandbox.run(sandbox.printed("> demo.backup"))
+        sandbox.run(sandbox.printed("< demo.backup"))
+        sandbox.run("make up PUBLISH=1")
+        project.check_logs("n1", "n2", "n3")
+        expect("the gateway", ask_port(6380, "-a demo GET count"), "1")
+
+
+def check_roles(sandbox, project):
+    with step("start, and publish"):
+        project.compose("up --wait")
+        project.check_hardening()
+        project.publish("blue")
+    with step("replace an acceptor's volume"):
+        project.lose_volume("a3")
+        project.compose("up --detach a3")
+        project.execute("a3", "redpaxos", "member", "replace", "a3", "--timeout", "60")
+    with step("kill another acceptor and a proposer, and publish"):
+        project.docker("kill", "a1", "p1")
+        project.publish("after-kill")
+    with step("restart, and read everything back"):
+        project.compose("down")
+        project.compose("up --wait")
+        project.check_logs("p1", "p2", "l1")
+
+
+CHECKS = {"actors": check_actors, "compose": check_nodes, "roles": check_roles}
+
+
+def run_checks(sandbox, names):
+    with step("build the image"):
+        sandbox.run("docker/build containers docker/roles.yaml")
+    try:
+        # `make down` uses two files, so every file must prove to be private before the first check.
+        projects = {name: Project(sandbox, f"docker/{name}.yaml") for name in CHECKS}
+        for name in names:
+            with projects[name] as project:
+                CHECKS[name](sandbox, project)
+    finally:
+        sandbox.run(f"docker image rm {sandbox.name}-shop {sandbox.name} || true")
+
+
+def main(names):
+    if unknown := set(names) - set(CHECKS):
+        sys.exit(f"make containers has no test {min(unknown)}: choose among {', '.join(CHECKS)}")
+    # Exiting removes the containers, which Docker would otherwise keep restarting.
+    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+        signal.signal(number, lambda received, _: sys.exit(128 + received))
+    with tempfile.TemporaryDirectory() as directory:
+        try:
+            run_checks(Sandbox(Path(directory)), dict.fromkeys(names or CHECKS))
+        except (CheckError, subprocess.TimeoutExpired) as error:
+            sys.exit(str(error).strip())
+    say("All container tests passed.")
+
+
+if __name__ == "__main__":
+    main(sys.argv[1:])
