@@ -70,6 +70,7 @@ class Holding(Event):
     is_in_block = False  # Whether a `with` holds the claim, in which case it is released at process exit at the latest.
     block: ref[Block] | None = None  # Alive until the `with` or ExitStack ends.
     is_in_wrapper = False  # Whether the program has called `__enter__` itself, as a wrapper or subclass does.
+    has_exited = False  # Whether its holder has called `__exit__`.
     is_released_by_other = False  # Whether another caller has set the event by releasing the claim.
     runner: object = None  # The thread or task that has tried to acquire.
     # A holder may remove the claim in a transaction of its own. These two are set before and after that transaction.

@@ -288,3 +288,13 @@ def test_the_late_exit_of_a_former_holder_is_a_loss_for_its_successor(client, ma
     lost = elsewhere(lambda: lock.__enter__().lost)
     lock.__exit__(None, None, None)
     assert (lost.is_set(), lock.claims()) == (True, [])
+
+
+@each_exclusive
+def test_a_thread_that_has_once_lost_the_lock_can_later_exit_it_for_another(client, make):
+    lock = make(client).__enter__()
+    elsewhere(lock.release)
+    lock.__exit__(KeyError, KeyError(), None)
+    lost = elsewhere(lambda: lock.__enter__().lost)
+    lock.__exit__(None, None, None)
+    assert (lost.is_set(), lock.claims()) == (False, [])
