@@ -86,6 +86,7 @@ class _DivertingCycle(Cycle):
         self._current: Message | None = None
         # How often each acceptor was suspected of having a stale store.
         self._suspicions: Counter[str] = Counter()
+        self._is_log_blocked = False
 
     def start(self) -> None:
         self._interceptor.thread = threading.current_thread()
@@ -105,16 +106,18 @@ class _DivertingCycle(Cycle):
 
     def _begin(self) -> None:
         super()._begin()
-        if self._interceptor.watchdog.is_hung:  # The node has restarted during a hang.
-            super()._dispatch(LOG, self._node, HangChanged(is_hung=True))
-        self._timers.change(LOG, (_NEXT_CHECK,))
+        self._notify_of_hang()  # The node may have restarted during a hang.
 
     def _check_for_hang(self) -> None:
-        watchdog = self._interceptor.watchdog
-        was_hung = watchdog.is_hung
-        watchdog.check(self._wiring.context.settings.hung_actor_seconds)
-        if watchdog.is_hung != was_hung:
-            super()._dispatch(LOG, self._node, HangChanged(watchdog.is_hung))
+        self._interceptor.watchdog.check(self._wiring.context.settings.hung_actor_seconds)
+        self._notify_of_hang()
+
+    def _notify_of_hang(self) -> None:
+        """Tell the log's roles whether a hang blocks them, which it does only once their messages are diverted."""
+        is_blocked = self._interceptor.watchdog.is_hung and self._interceptor.diverts_log.is_set()
+        if is_blocked != self._is_log_blocked:
+            self._is_log_blocked = is_blocked
+            super()._dispatch(LOG, self._node, HangChanged(is_blocked))
         self._timers.change(LOG, (_NEXT_CHECK,))
 
     def _dispatch(self, group: str, source: str, message: Message) -> None:

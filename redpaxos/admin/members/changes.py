@@ -73,7 +73,7 @@ def remove(client: Client, name: str, *, then: Iterable[str] = (), timeout: floa
                 f"{len(voting)} of the members {wanted.shown} would vote, but {wanted.quorum.accept_count} are needed"
             )
             raise NotDoneError(f"without {name}, {count}: start {', '.join(sorted({*wanted.members} - voting))} first")
-        others = [report for report in reports if report.node != name]
+        others = [report for report in reports if report.node != name and not report.is_hung]
         if not any("proposer" in report.answers and report.has_state for report in others):
             raise NotDoneError(f"without {name}, no node could lead: start another one with the proposer role first")
         require_replicas(members, {name, *then}, reports)

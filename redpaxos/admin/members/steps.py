@@ -74,7 +74,8 @@ class MemberCommand:
             return members
         # Only the names are checked here, so the store and the number of the change do not matter.
         _validate_change(partial(members.joined, name, store_id="", number=0, lost=lost))
-        if lost in voters(self.reports):
+        is_hung = any(report.node == lost and report.is_hung for report in self.reports)
+        if is_hung or lost in voters(self.reports):
             raise RejectedError(f"{lost} is running: only a permanently lost node can be replaced")
         store_id = self._retry(partial(self._store_of, name))
         return self._step(partial(join, self._client, name, store_id, lost=lost))

@@ -106,3 +106,14 @@ def test_a_hung_standby_leaves_the_election_to_another_and_a_hung_learner_learns
     first.stop()
     assert client.propose("after").ballot[1] == "p3"
     assert [entry.value for entry in client.log(node="l1", needs_quorum=True)] == ["before", "during", "after"]
+
+
+def test_a_proposer_that_blocks_only_a_decree_can_still_be_elected(start, client):
+    first = start(Proposer, 1)
+    client.kv.put("key", b"before")
+    second = start(Proposer, 2, is_blocked=True)
+    first.propose("blue", timeout=SECONDS)
+    await_hang(second)
+    first.stop()
+    client.kv.put("key", b"after")
+    assert client.kv.get("key").value == b"after"
