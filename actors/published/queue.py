@@ -8,6 +8,7 @@ from collections import deque
 from collections.abc import Callable
 
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.headers import HEADERS_BYTES
 from redpaxos.paxos.published.address import Address, address_of, is_read
 from redpaxos.paxos.values import MAX_VALUE_COUNT
 
@@ -164,7 +165,7 @@ class JsonQueue:
     def _take(self, limit_count: int, limit_bytes: int) -> list[bytes]:
         taken = []
         size_bytes = 0
-        value_count = 0
+        list_bytes = 0
         for _ in range(min(limit_count, len(self.proposals))):
             payload = self.proposals.popleft()
             taken.append(payload)
@@ -172,8 +173,11 @@ class JsonQueue:
             # Searching for one byte is many times faster than searching for a word.
             if len(payload) > _ENTRY_BYTES and _BRACKET in payload and payload.find(b'"values"') > 0:
                 # A list has at most one value more than it has commas.
-                value_count += min(payload.count(b","), MAX_VALUE_COUNT)
-            if size_bytes + _ENTRY_BYTES * value_count >= limit_bytes:
+                value_count = min(payload.count(b","), MAX_VALUE_COUNT)
+                # One set of headers is copied for each value.
+                header_bytes = min(len(payload), HEADERS_BYTES) if b'"headers"' in payload else 0
+                list_bytes += value_count * (_ENTRY_BYTES + header_bytes)
+            if size_bytes + list_bytes >= limit_bytes:
                 break
         self._taken_bytes += size_bytes + _REQUEST_BYTES * len(taken)
         return taken

@@ -134,3 +134,9 @@ def test_one_cycle_takes_only_a_few_long_lists_of_tiny_values(term, most_count) 
     queue.put_many([b'{"values":[%b1]}' % (b"1," * 999)] * 500)
     taken, _ = queue.take_proposals(term, 1000)
     assert 0 < len(taken) <= most_count
+
+
+def test_one_cycle_takes_only_a_few_lists_that_share_large_headers():
+    payload = json.dumps({"values": [1] * 1000, "headers": {"a": "x" * 8000}}).encode()
+    taken, _ = queue_of(*[payload] * 50).take_proposals(None, 1000)
+    assert len(taken) == 3

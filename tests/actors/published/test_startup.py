@@ -38,6 +38,7 @@ def answers(stage, name="rejected"):
         ({"value": 1}, f"unknown: {NO_QUORUM}"),
         ({"value": 1, "stream": "s"}, "unknown: "),
         ({"read": 1, "reply": "me"}, "unknown: "),
+        ({"value": 1, "decree": "d"}, f"unknown: {NO_QUORUM}"),
         ({"valu": 1}, "not a proposal: unknown key"),
         ({"value": "x" * 2000}, "the value has 2002 bytes"),
     ],
@@ -72,6 +73,14 @@ def test_a_follower_keeps_the_proposals_that_waited_and_leaves_the_reads_to_the_
     stage.play("n2", Heartbeat(OTHER, chosen_end), target="everyone")
     assert answers(stage) + answers(stage, "reply:me") == []
     assert stage.actor.report()["queued_proposals"] == 1
+
+
+def test_a_follower_answers_a_malformed_proposal_that_the_leader_may_have_missed():
+    stage = Stage(ProposerCycle)
+    publish(stage, valu=1, id="malformed")
+    publish(stage, value=1, id="needs a later version", stream="s")
+    stage.play("n2", Heartbeat(OTHER, 100), target="everyone")
+    assert [each["id"] for each in answers(stage)] == ["malformed"]
 
 
 def test_without_a_leader_a_retry_is_repeated_once_the_wait_for_erasures_is_over():
