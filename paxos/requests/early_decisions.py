@@ -10,6 +10,7 @@ from collections import OrderedDict
 from zlib import crc32
 
 from redpaxos.paxos.context import CycleTime
+from redpaxos.paxos.headers import bare
 from redpaxos.paxos.values import Append, LogCommand
 
 _LIMIT_COUNT = 10_000
@@ -67,4 +68,5 @@ def values_checksum(command: LogCommand) -> int:
 def refusal_checksum(append: Append) -> int:
     """Return the checksum for a refused append."""
     conditions = ascii((append.id, append.if_last_revision, append.after, append.parts))
-    return crc32(conditions.encode(), values_checksum(append))
+    values = map(bare, append.values) if append.id else append.values  # A retry may have other headers.
+    return crc32(conditions.encode(), crc32(b",".join(values)))

@@ -6,7 +6,9 @@ import sys
 import threading
 
 import pytest
-from opentelemetry import baggage, context, trace
+from opentelemetry import baggage, context, propagate, trace
+from opentelemetry.baggage.propagation import W3CBaggagePropagator
+from opentelemetry.propagators.composite import CompositePropagator
 from opentelemetry.sdk.trace import SpanProcessor, TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -148,6 +150,13 @@ def test_a_hung_exporter_does_not_block_the_clients_thread(tracing, client):
         finally:
             released.set()
     assert len(tracing.spans("send")) == 2
+
+
+def test_the_order_of_the_propagators_does_not_matter(tracing, client, monkeypatch):
+    baggage_first = CompositePropagator([W3CBaggagePropagator(), propagate.get_global_textmap()])
+    monkeypatch.setattr(propagate, "get_global_textmap", lambda: baggage_first)
+    with tracing.request():
+        assert client.propose(1, headers={"a": "b"}).headers.keys() == {"a", "traceparent"}
 
 
 def test_instrumentation_can_be_suppressed(tracing, client):

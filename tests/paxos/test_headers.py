@@ -14,7 +14,7 @@ from redpaxos.paxos.headers import HEADERS_BYTES, bare, headers_of, with_headers
 from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.detached import attached, detached
 from redpaxos.paxos.messages.local import Propose
-from redpaxos.paxos.messages.wire import FindLeader, LogPage, OutcomeKind
+from redpaxos.paxos.messages.wire import FindLeader, LogPage, OutcomeKind, SubmitAppend
 from redpaxos.paxos.published.announcements import chosen_text, chosen_texts
 from redpaxos.paxos.published.parsing import parse_plain, parse_request
 from redpaxos.paxos.releases import HEADERS_RELEASE
@@ -140,3 +140,18 @@ def test_an_old_frame_has_plain_values_and_still_carries_the_headers():
     assert attached(detached(page)) == page
     other = GroupMessage(LOG, FindLeader())
     assert attached(detached(other)) is other
+
+
+@pytest.mark.parametrize("condition", [{}, {"if_last_revision": 1}])
+def test_a_retry_with_other_headers_joins_the_pending_proposal(condition):
+    leader = leader_of()
+    request = {"id": "a", "value": 1} | condition
+    answers = leader.publish(request | {"headers": FIRST}, {"id": "b", "value": 2}, request | {"headers": SECOND})
+    assert [("reason" in each) for each in answers if each["id"] == "a"] == [bool(condition)]
+
+
+def test_a_clients_retry_with_other_headers_is_not_told_that_a_pending_append_is_not_done():
+    leader = leader_of()
+    for client, headers in (("first", FIRST), ("second", SECOND)):
+        request = SubmitAppend(Append("a", with_headers([b"1"], headers), if_last_revision=0), 1, 1)
+        assert client not in [send.target for send in leader.roles.handle(client, request).send]
