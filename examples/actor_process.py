@@ -34,7 +34,9 @@ network = redis_network()
 try:
     with KINDS[role].start(network, name, ACCEPTORS, data_dir=name) as actor:
         log.info("%s %s is running", role, name)
-        actor.actor_stopped.wait()
+        # A signal that reaches another thread is handled only between waits.
+        while not actor.actor_stopped.wait(0.5):
+            pass
 finally:
     log.info("%s %s has stopped", role, name)
 sys.exit(1)  # The actor has failed, and has logged the cause.
