@@ -10,5 +10,6 @@ node_events      events from the roles that affect the whole node
 rollback_driver  executes the effects of the rollback detector
 scrub_driver     runs the background check and the repair of the store
 wipe_driver      takes the store through the steps of a wipe
+index_driver     paces the building of the index of stream names
 shrinker         decides when the store returns its free space to the file system
 """

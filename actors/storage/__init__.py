@@ -20,7 +20,9 @@ Components
     id_files        older ids, in files that a background thread merges and expires
     id_file         one id file, with a checksum in every bucket
     stream_index    maps each stream to its last version, and each version to its revision
-    id_loading      fills both indexes when a store is opened
+    name_index      finds streams and their entries by a prefix of their names
+    sorted_file     one file of that index, with a checksum in every block
+    id_loading      fills the indexes when a store is opened
     pieces          stores a large slot with streams in small rows
     outline         finds an entry's bytes in such a slot
     notes_scan      reads the names of streams without their values

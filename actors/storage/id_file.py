@@ -34,14 +34,14 @@ _LABEL = b"rpaxids1"
 # The label, a Coverage, the seed, the bits of a bucket's number, and the count of items. A checksum follows.
 # The padding aligns the summaries.
 _HEADER = struct.Struct(f"<8s32s{SALT_BYTES}sqqq{DIGEST_BYTES}sqIIq8x")
-_CHECKSUM_BYTES = 4
-_SUMMARIES_START = _HEADER.size + _CHECKSUM_BYTES
+CHECKSUM_BYTES = 4
+_SUMMARIES_START = _HEADER.size + CHECKSUM_BYTES
 _SUMMARY_BYTES = 64
-_TAG_COUNT = _SUMMARY_BYTES - 1 - _CHECKSUM_BYTES
+_TAG_COUNT = _SUMMARY_BYTES - 1 - CHECKSUM_BYTES
 _OFFSET_BYTES = 8
 # The CRC-32 of any bytes that end with their own CRC-32.
-_INTACT = 0x2144_DF1C
-# Every seed has this bit set, so it differs from _INTACT, and an empty range is never mistaken for a bucket.
+INTACT = 0x2144_DF1C
+# Every seed has this bit set, so it differs from INTACT, and an empty range is never mistaken for a bucket.
 _SEED_BIT = 1 << 30
 # A digest's key is its first bytes as a number, and its tag is the next byte.
 _KEY_BITS = 32
@@ -89,7 +89,7 @@ class IdFile:
         self.path = path
         with path.open("rb") as file:
             header = file.read(_SUMMARIES_START)
-            if len(header) < _SUMMARIES_START or crc32(header) != _INTACT or not header.startswith(_LABEL):
+            if len(header) < _SUMMARIES_START or crc32(header) != INTACT or not header.startswith(_LABEL):
                 raise self._damaged()
             _, *coverage, seed, bits, count = _HEADER.unpack_from(header)
             self.coverage = Coverage(*coverage)
@@ -97,7 +97,7 @@ class IdFile:
             self.bucket_count: int = 1 << bits
             self._seed: int = seed
             self._bits: int = bits
-            self.size = _buckets_start(bits) + self.count * ITEM.size + self.bucket_count * _CHECKSUM_BYTES
+            self.size = _buckets_start(bits) + self.count * ITEM.size + self.bucket_count * CHECKSUM_BYTES
             if os.fstat(file.fileno()).st_size != self.size:
                 raise self._damaged()
             # Some FUSE file systems refuse a shared mapping. A private one that is read-only reserves no memory.
@@ -122,16 +122,17 @@ class IdFile:
         """
         bits = _bits_for(sum(source.count for source in sources))
         columns = [_buckets_of(source, bits, coverage.first_revision) for source in sources]
-        draft = path.with_name(path.name + "-new")
         buckets = map(b"".join, zip(*columns, strict=True))
         if replaces and len(sources) > 1:
             buckets = map(_without_replaced, buckets)
-        try:
-            _write_buckets(private(draft), coverage, bits, buckets, cancelled)
-            move_durably(draft, path)
-        finally:
-            draft.unlink(missing_ok=True)
+        with drafted(path) as draft:
+            _write_buckets(draft, coverage, bits, buckets, cancelled)
         return cls(path)
+
+    @property
+    def block_count(self) -> int:
+        """The number of parts that check() verifies."""
+        return self.bucket_count
 
     def get(self, digest: bytes) -> int | None:
         """Return the digest's latest revision, or None."""
@@ -149,7 +150,7 @@ class IdFile:
             number = key >> shift
             start = _SUMMARIES_START + number * _SUMMARY_BYTES
             summary = content[start : start + _SUMMARY_BYTES]
-            if crc32(summary, seed + number) != _INTACT:
+            if crc32(summary, seed + number) != INTACT:
                 raise self._damaged()
             if (tag in summary or summary[0]) and self._bucket(number).rfind(digest) >= 0:
                 return True
@@ -166,7 +167,7 @@ class IdFile:
         for number in range(first_number, min(first_number + count, self.bucket_count)):
             self._bucket(number)
             start = _SUMMARIES_START + number * _SUMMARY_BYTES
-            if crc32(self._content[start : start + _SUMMARY_BYTES], self._seed + number) != _INTACT:
+            if crc32(self._content[start : start + _SUMMARY_BYTES], self._seed + number) != INTACT:
                 raise self._damaged()
 
     def close(self) -> None:
@@ -180,9 +181,9 @@ class IdFile:
 
     def _bucket(self, number: int) -> bytes:
         bucket = self._content[self._offsets[number] : self._offsets[number + 1]]
-        if crc32(bucket, self._seed + number) != _INTACT:
+        if crc32(bucket, self._seed + number) != INTACT:
             raise self._damaged()
-        return bucket[:-_CHECKSUM_BYTES]
+        return bucket[:-CHECKSUM_BYTES]
 
     def _damaged(self) -> IdFileDamagedError:
         """Delete the file, so that it is rebuilt when the store is next opened, and return the error."""
@@ -191,6 +192,27 @@ class IdFile:
         return IdFileDamagedError(
             f"{self.path} is damaged, but it is only an index: check the disk, then start the node again to rebuild it"
         )
+
+
+@contextlib.contextmanager
+def drafted(path: Path) -> Iterator[Path]:
+    """Yield the path of a draft, which is synced and moved to `path` unless the block fails."""
+    draft = path.with_name(path.name + "-new")
+    try:
+        yield private(draft)
+        move_durably(draft, path)
+    finally:
+        draft.unlink(missing_ok=True)
+
+
+def new_seed() -> int:
+    """Return a random seed for the checksums of a new file."""
+    return _SEED_BIT | int.from_bytes(os.urandom(4)) % _SEED_BIT
+
+
+def with_checksum(content: bytes, seed: int = 0) -> bytes:
+    """Append a CRC-32, so that the CRC-32 of the result with the same seed is INTACT."""
+    return content + crc32(content, seed).to_bytes(CHECKSUM_BYTES, "little")
 
 
 def _bits_for(item_count: int) -> int:
@@ -256,10 +278,6 @@ def _without_replaced(bucket: bytes) -> bytes:
     return bucket if len(latest) * ITEM.size == len(bucket) else b"".join(map(ITEM.pack, latest, latest.values()))
 
 
-def _with_checksum(content: bytes, seed: int = 0) -> bytes:
-    return content + crc32(content, seed).to_bytes(_CHECKSUM_BYTES, "little")
-
-
 def _summary_of(bucket: bytes) -> bytes:
     """Return a bucket's summary: a one-byte overflow flag, then one byte of each digest if all of them fit."""
     tags = bucket[_TAG_OFFSET :: ITEM.size]
@@ -269,7 +287,7 @@ def _summary_of(bucket: bytes) -> bytes:
 def _write_buckets(
     path: Path, coverage: Coverage, bits: int, buckets: Iterator[bytes], cancelled: threading.Event
 ) -> None:
-    seed = _SEED_BIT | int.from_bytes(os.urandom(4)) % _SEED_BIT
+    seed = new_seed()
     offset = _buckets_start(bits)
     with path.open("wb") as file:
         for number in range(0, 1 << bits, _WRITE_BUCKET_COUNT):
@@ -277,7 +295,7 @@ def _write_buckets(
                 raise WriteCancelledError
             block = list(islice(buckets, _WRITE_BUCKET_COUNT))
             seeds = range(seed + number, seed + number + len(block))
-            sealed = list(map(_with_checksum, block, seeds))
+            sealed = list(map(with_checksum, block, seeds))
             file.seek(offset)
             file.write(b"".join(sealed))
             # The last of these offsets is the first of the next block.
@@ -286,9 +304,9 @@ def _write_buckets(
             file.seek(_offsets_start(bits) + number * _OFFSET_BYTES)
             file.write(offsets)
             file.seek(_SUMMARIES_START + number * _SUMMARY_BYTES)
-            file.write(b"".join(map(_with_checksum, map(_summary_of, block), seeds)))
+            file.write(b"".join(map(with_checksum, map(_summary_of, block), seeds)))
             if number and not number % _SYNC_BUCKET_COUNT:
                 sync_descriptor(file.fileno())
-        count = (offset - _buckets_start(bits) - (_CHECKSUM_BYTES << bits)) // ITEM.size
+        count = (offset - _buckets_start(bits) - (CHECKSUM_BYTES << bits)) // ITEM.size
         file.seek(0)
-        file.write(_with_checksum(_HEADER.pack(_LABEL, *coverage, seed, bits, count)))
+        file.write(with_checksum(_HEADER.pack(_LABEL, *coverage, seed, bits, count)))

@@ -15,10 +15,13 @@ from redpaxos.actors.storage import schema
 from redpaxos.actors.storage.base import StoreDamagedError
 from redpaxos.actors.storage.database import Database
 from redpaxos.actors.storage.error_messages import damaged
+from redpaxos.actors.storage.id_file import Coverage
 from redpaxos.actors.storage.id_index import Pairs
+from redpaxos.actors.storage.name_index import digest_of
 from redpaxos.actors.storage.schema import Row
+from redpaxos.paxos.ballot import END_SLOT
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.notes import decode_notes
+from redpaxos.paxos.notes import Run, decode_notes
 from redpaxos.paxos.releases import ID_FILES_RELEASE, SLOT_IDS_RELEASE, STREAM_RELEASE, TRIM_RELEASE
 from redpaxos.paxos.slots.forms import keeps_commands
 from redpaxos.paxos.slots.tombstones import revisions_in
@@ -65,12 +68,14 @@ def _load_streams(database: Database) -> None:
     streams = database.ids.streams
     if database.release < STREAM_RELEASE:
         # Any files are left from a newer store that a stale copy has overwritten. They are ahead, and so deleted.
-        streams.open_files(1, purged_slot=0, end_slot=0)
+        streams.open_files(1, purged_slot=0, end_slot=0, has_last_run=lambda _: False)
         return
     for row in database.read("last_time", schema.READ_LAST_TIME, LOG):
         database.ids.last_time = row[1]
     horizon = database.ids.horizon(LOG)
-    first_slot, expected_sum = streams.open_files(horizon.first_revision, horizon.purged_slot, database.log_end())
+    first_slot, expected_sum = streams.open_files(
+        horizon.first_revision, horizon.purged_slot, database.log_end(), partial(_has_last_run, database)
+    )
     streams.slot_sum = database.checks.run_slot_sum_before(first_slot)
     if streams.slot_sum != expected_sum:
         # Rows that the files do not cover are missing. Only the sum of the whole table shows whether they were purged.
@@ -78,6 +83,25 @@ def _load_streams(database: Database) -> None:
     for _, slot, notes, _ in database.read("slot_runs", schema.READ_SLOT_RUNS, LOG, first_slot):
         streams.add(slot, decode_notes(notes).runs)
         streams.maintain(horizon.first_revision)
+
+
+def _has_last_run(database: Database, coverage: Coverage) -> bool:
+    """Return whether the log has the run with which a file of the name index ends, or has trimmed that run.
+
+    After a power failure, or beside a stale copy of the store, a file may be ahead of the log. An older release leaves
+    such a file in place while it appends, so the log's length alone proves little.
+    """
+    if coverage.last_revision < database.ids.horizon(LOG).first_revision:
+        run = _last_run_through(database, END_SLOT)
+        return run is not None and run.last_revision >= coverage.last_revision
+    place = next(database.read("revision", schema.READ_REVISION, LOG, coverage.last_revision), None)
+    run = _last_run_through(database, place[2] if place else 0)  # Column 2 is the slot that has the revision.
+    return run is not None and digest_of(run) == coverage.last_digest
+
+
+def _last_run_through(database: Database, slot: int) -> Run | None:
+    row = next(database.read("slot_runs", schema.READ_LAST_SLOT_RUNS, LOG, slot), None)
+    return decode_notes(row[2]).runs[-1] if row else None  # Column 2 has the notes.
 
 
 def _executed_rows(database: Database, last_slot: int | None) -> Iterator[Row]:

@@ -3,20 +3,22 @@
 The index consists of two maps. *Heads* map a stream to its last version, and never expire. *Positions* map a stream
 and a version to a revision, and expire with the values of their entries. Both are derived from the table `slot_runs`.
 Like the id index, each keeps its recent items in memory and the others in id files, under salted 96-bit digests
-(id_index.py). So neither memory nor startup time grows with the number of streams.
+(id_index.py). So neither memory nor startup time grows with the number of streams. Searches by a prefix need the
+names themselves, which are in a separate index (name_index.py).
 
 Execution must not depend on a row that may be awaiting repair. So a store keeps the last time in a table of its own,
 and derives an index of versions from a second copy of the notes.
 """
 
 import os
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from hashlib import blake2s
 from pathlib import Path
 
 from redpaxos.actors.storage.id_file import SALT_BYTES, Coverage
 from redpaxos.actors.storage.id_files import IdFiles
 from redpaxos.actors.storage.id_table import DIGEST_BYTES, IdTable
+from redpaxos.actors.storage.name_index import NameIndex
 from redpaxos.actors.storage.totals import SLOT_MODULUS
 from redpaxos.paxos.notes import Run
 
@@ -109,19 +111,25 @@ class StreamIndex:
         self.files: Iterable[IdFiles] = self._heads.files, self._positions.files
         self.last_version = self._heads.get
         """Return a stream's last version, or 0."""
+        self.names = NameIndex(path, store_id)
+        self._are_names_due = False
         # RUN_SLOT_SUM of totals.py as of the last slot with runs, that slot, and the last revision of its runs.
         self.slot_sum = 0
         self._last_slot = 0
         self._last_revision = 0
 
-    def open_files(self, first_revision: int, purged_slot: int, end_slot: int) -> tuple[int, int]:
+    def open_files(
+        self, first_revision: int, purged_slot: int, end_slot: int, has_last_run: Callable[[Coverage], bool]
+    ) -> tuple[int, int]:
         """Open the files that match the log. Return the first slot to load, and the sum that they expect before it.
 
         The entries below `first_revision`, which include those of the slots below `purged_slot`, are trimmed.
+        `has_last_run` returns whether a file of the name index ends with a run of this log.
         """
         self._heads.open(1, end_slot)
         self._positions.open(first_revision, end_slot)
         self._positions.first_table_slot = max(self._positions.first_table_slot, purged_slot)
+        self.names.open_files(first_revision, self._heads.first_table_revision, has_last_run)
         lagging = min(self._heads, self._positions, key=lambda each: each.first_table_slot)
         return lagging.first_table_slot, lagging.filed_sum
 
@@ -144,6 +152,7 @@ class StreamIndex:
         self.slot_sum += slot % SLOT_MODULUS + 1
         self._last_slot = slot
         self._last_revision = runs[-1].revision + runs[-1].count - 1
+        self._are_names_due = self.names.add(runs, self._heads.first_table_revision)
         if slot >= self._heads.first_table_slot:
             self._heads.put([(run.stream, run.version + run.count - 1) for run in runs])
         if slot >= self._positions.first_table_slot:
@@ -157,3 +166,10 @@ class StreamIndex:
         if self._last_revision or self.has_files:
             self._heads.maintain(1, self._last_revision, self._last_slot, self.slot_sum)
             self._positions.maintain(first_revision, self._last_revision, self._last_slot, self.slot_sum)
+            if self._are_names_due:
+                self.maintain_names(first_revision)
+
+    def maintain_names(self, first_revision: int) -> None:
+        """Do the same for the name index. maintain() does this only if new runs have made a table due."""
+        self._are_names_due = False
+        self.names.maintain(first_revision, self._heads.first_table_revision)

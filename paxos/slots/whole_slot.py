@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from redpaxos.paxos.notes import Run, decode_notes
+from redpaxos.paxos.notes import Notes, Run, decode_notes
 from redpaxos.paxos.slots.entries import decode_lazily
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Append, Entry
@@ -15,11 +15,12 @@ _decode_append = msgspec.msgpack.Decoder(Append).decode
 class WholeSlot:
     """A SlotView (storage/reader.py) of a slot in memory. It decodes only the appends that are asked for."""
 
-    def __init__(self, learned: Learned) -> None:
+    def __init__(self, learned: Learned, notes: Notes | None = None) -> None:
+        """`notes` are the slot's notes, if the caller has already decoded them."""
         self.slot = learned.slot
         self.read_bytes = len(learned.value) + len(learned.notes)
         self._batch = decode_lazily(learned.value)
-        self._notes = decode_notes(learned.notes)
+        self._notes = notes or decode_notes(learned.notes)
 
     def runs_around(self, revision: int) -> Sequence[Run]:
         """Return all runs."""

@@ -1,7 +1,8 @@
 """List the streams of the log.
 
-The nodes report streams in the log's order, and may repeat one (paxos/requests/stream_listing.py). A temporary SQLite
-database sorts the names and drops the duplicates. It moves to a file when it outgrows its cache of about 2 MB.
+Any page may come from a node that has to scan, which reports streams in the log's order and may repeat one
+(paxos/requests/stream_listing.py). A temporary SQLite database sorts the names and drops the duplicates. It moves to a
+file when it outgrows its cache of about 2 MB.
 """
 
 from collections.abc import Iterator
@@ -46,10 +47,13 @@ def list_streams(thread: ClientThread, prefix: str, timeout: float) -> Iterator[
 
 
 def _pages(thread: ClientThread, prefix: str, timeout: float) -> Iterator[StreamsPage]:
-    request = ListStreams(0, prefix)
-    while True:
+    page = thread.run(thread.engine.reads.list_streams, ListStreams(0, prefix, first_name=prefix), timeout)
+    yield page
+    # New streams could prolong a listing by name forever, unlike a scan. The log had fewer streams than this at first.
+    left_count = page.stop_revision
+    while page.next_revision < page.stop_revision:
+        first_name = page.next_name if left_count > 0 else None
+        request = ListStreams(0, prefix, page.next_revision, page.stop_revision, first_name)
         page = thread.run(thread.engine.reads.list_streams, request, timeout)
         yield page
-        if page.next_revision >= page.stop_revision:
-            return
-        request = ListStreams(0, prefix, page.next_revision, page.stop_revision)
+        left_count -= len(page.streams)

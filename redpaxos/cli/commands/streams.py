@@ -14,9 +14,8 @@ from redpaxos.cli.repeated import CheckedCommand
 def streams(*, prefix: str | None, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """List the streams and their last versions.
 
-    Prints each stream once, in code point order, even if all its entries are trimmed. Reads no values, but scans the
-    stream names of the whole log first. Exits with 4 without a quorum. With -o json, prints the fields name and
-    last_version.
+    Prints each stream once, in code point order, even if all its entries are trimmed. Reads no values. Exits with 4
+    without a quorum. With -o json, prints the fields name and last_version.
     """
     with cluster.connect() as client:
         for stream in client.streams(prefix or "", timeout=timeout):

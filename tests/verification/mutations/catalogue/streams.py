@@ -189,7 +189,7 @@ _READS = (
     ),
     Mutant(
         "a page by prefix continues after its last match",
-        "PageReader._search",
+        "PageReader._find",
         "return start",
         "return self._entries[-1].revision + 1 if self._entries else self._selection.position",
         "a filtered page says how far it has scanned, even if it is empty",
