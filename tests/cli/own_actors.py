@@ -2,9 +2,11 @@
 
 # ruff: noqa: T201 - the tests read what the actors print.
 
+import os
 import signal
 import sys
 import threading
+import time
 
 import pykka
 
@@ -115,6 +117,22 @@ class RaisesLast(Shop):
     def __init__(self, *args):
         super().__init__(*args)
         raise KeyError("DATABASE_URL")
+
+
+class RaisesSubscribed(Orders):
+    def __init__(self, *args):
+        super().__init__(*args)
+        raise KeyError("DATABASE_URL")
+
+
+class Forks(Acceptor):
+    def on_start(self):
+        child = os.fork()
+        if not child:
+            time.sleep(60)
+            os._exit(0)
+        os.kill(child, signal.SIGTERM)
+        print(f"the child ends with {os.waitstatus_to_exitcode(os.waitpid(child, 0)[1])}")
 
 
 class NeedsMore(Acceptor):

@@ -119,6 +119,12 @@ def test_a_constructor_cannot_disable_the_shutdown(run):
     assert actor.end(signal.SIGTERM) == 0
 
 
+def test_a_forked_child_can_be_terminated(run):
+    actor = run(f"{OWN}:Forks", "a1")
+    actor.out.await_text("the child ends with -15")
+    assert actor.end(signal.SIGTERM) == 0
+
+
 def test_nothing_that_hangs_prevents_the_exit_or_the_other_actors_hooks(run):
     kinds = ("HungActor", "HungHelper", "HungThread", "HungConstructor")
     actors = [
@@ -194,6 +200,7 @@ def test_a_lost_disk_gets_its_remedy_in_terms_of_the_command_line(run):
         (f"{OWN}:hang a1", "is not a subclass of Acceptor", ""),
         (f"{OWN}:RaisesFirst a1", "cannot be constructed: KeyError", 'raise KeyError("DATABASE_URL")'),
         (f"{OWN}:RaisesLast a1", "cannot be constructed: KeyError", 'raise KeyError("DATABASE_URL")'),
+        (f"{OWN}:RaisesSubscribed l1", "cannot be constructed: KeyError", 'raise KeyError("DATABASE_URL")'),
         (f"{OWN}:NeedsMore a1", "must take (network, name, acceptors)", ""),
         (f"{OWN}:OtherNetwork a1", "must pass the network", ""),
         (f"{OWN}:Shop a2", "correct its name or --members", ""),
