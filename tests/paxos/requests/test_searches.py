@@ -70,3 +70,12 @@ def test_each_slot_is_decoded_for_one_worker_only(prefix, worker_count):
             assert [entry for entry in page.entries if entry.stream or entry in own] == own
             assert page.next_position == 42
     assert decode.call_count == 40
+
+
+def test_entries_without_a_stream_reach_only_the_worker_that_has_their_shard():
+    leader = StreamLeader()
+    leader.write(*(to(f"s/{number}", 1) for number in range(8)), Command("", b"0"))
+    own = [entry for entry in entries_of(leader) if shard_of(entry.stream) != shard_of("")]
+    assert list(read(leader, 1, unwanted_shards=(shard_of(""),)).entries) == own
+    other = (shard_of("") + 1) % SHARD_COUNT
+    assert read(leader, 1, unwanted_shards=(other,)).entries[-1].stream == ""
