@@ -85,8 +85,8 @@ _APPENDS = (
     Mutant(
         "a repeat in another stream does not differ",
         "command_checks:has_values",
-        "has_streams and command.values",
-        "command.values",
+        "return has_streams and",
+        "return True and",
         "a publisher learns that its id was used for another proposal",
         ANSWERED,
         "outcomes: ",
