@@ -55,7 +55,7 @@ def status(
     """Show the state of every node and of the cluster.
 
     Exits with 4 if there is no leader, no quorum of acceptors responds, nodes disagree on the membership or the log, or
-    a restore is unfinished. A hung leader or acceptor does not count. A full cluster is reported as such, but exits
+    a restore is unfinished. A hung leader or acceptor counts as missing. A full cluster is reported as such, but exits
     with 0.
 
     With --check, exits with 4 if the node does not respond, is partitioned from the others, has not been admitted yet,
