@@ -208,7 +208,8 @@ def _send_all(stream: BinaryIO, producer: Producer, tally: _Tally, headers: Head
             advice = "" if index else _advice_on(value)
             if not index and looks_exported(value):
                 say("warning: each whole line becomes a value; to keep streams and ids, use redpaxos log import")
-            tally.pending.append((number, producer.send(value, headers=headers)))
+            future = producer.send(value, headers=headers) if headers else producer.send(value)
+            tally.pending.append((number, future))
             tally.collect()
     tally.collect()
     if advice and tally.appended_count:

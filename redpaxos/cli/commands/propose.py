@@ -4,6 +4,7 @@ import secrets
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from typing import Any
 
 import click
 
@@ -148,18 +149,16 @@ def propose(
     proposal = value_of(value, sys.stdin.buffer, as_string=as_string)
     # Generated here instead of by the client, so that the message after Ctrl-C can include it.
     request_id = request_id or secrets.token_hex(16)
+    options: dict[str, Any] = {"id": request_id, "timeout": timeout}
+    if headers:  # A program's wrapper of the client may not know this argument.
+        options["headers"] = headers
     code = ExitCode.DONE
     with cluster.connect() as client, _repeatable(request_id):
         try:
-            decision = client.propose(
-                proposal,
-                id=request_id,
-                if_last_revision=if_last_revision,
-                stream=stream,
-                if_version=if_version,
-                headers=headers,
-                timeout=timeout,
-            )
+            if stream is None:
+                decision = client.propose(proposal, if_last_revision=if_last_revision, **options)
+            else:
+                [decision] = client.stream(stream).append(proposal, if_version=if_version, **options)
         except IdUsedError as error:
             other = "value" if error.decision.stream == (stream or "") else "entry"
             say(f"id {request_id} was already used for another {other}, which is printed; VALUE was not appended")
