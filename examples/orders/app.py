@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from typing import Annotated, Any
 
+import erasure
 from events import ERASED, PREFIX, Event
 from fastapi import FastAPI, Header, HTTPException, Request
 from fastapi.responses import JSONResponse
@@ -34,6 +35,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
 
 
 app = FastAPI(title="Orders", lifespan=lifespan)
+app.include_router(erasure.router)
 
 
 @app.post("/orders/{order}/events")
@@ -54,18 +56,6 @@ async def append_event(
     # The condition fails if another request has appended since the read.
     (entry,) = await stream.append(event.model_dump(mode="json"), if_version=len(history), id=event_id)
     return {"version": entry.version}
-
-
-@app.delete("/orders/{order}", status_code=204)
-async def erase_order(request: Request, order: str) -> None:
-    """Erase an order from the log and from the projection. A retry finishes an interrupted erasure."""
-    cluster: redpaxos.asyncio.Client = request.state.cluster
-    stream = cluster.stream(PREFIX + order)
-    if not await stream.last_version():
-        raise HTTPException(404, "there is no such order")
-    # Consumers are not notified of an erasure, so a last event tells them.
-    (last,) = await stream.append(ERASED, id=f"erase/{order}")
-    await stream.erase(before=last.version)
 
 
 @app.get("/orders")

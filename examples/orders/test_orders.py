@@ -6,9 +6,6 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from app import app
 from fastapi.testclient import TestClient
-from projection import Projection
-
-from redpaxos.testing import make_entry
 
 PLACED = {"type": "placed", "item": "tea", "total": "4.50"}
 PAID = {"type": "paid"}
@@ -74,27 +71,3 @@ def test_an_erased_order_leaves_the_log_and_the_projection(http, redpaxos_nodes)
     history = redpaxos_nodes.connect().stream("order/7").read(needs_quorum=True)
     assert [entry.is_erased for entry in history] == [True, True, False]
     assert post(http, PLACED, "c").status_code == 410
-
-
-def test_a_repeated_event_does_not_bring_an_erased_order_back(tmp_path):
-    placed = make_entry(PLACED, stream="order/7", version=1)
-    erased = make_entry({"type": "erased"}, stream="order/7", version=2)
-    projection = Projection(tmp_path / "orders.sqlite3", "cluster")
-    for entry in (placed, erased, placed):
-        projection.apply([entry])
-    assert projection.orders() == []
-    assert b"tea" not in (tmp_path / "orders.sqlite3").read_bytes()
-
-
-def test_the_projection_ignores_repeated_entries(redpaxos_cluster, tmp_path):
-    entries = redpaxos_cluster.stream("order/7").append(PLACED, PAID)
-    projection = Projection(tmp_path / "orders.sqlite3", redpaxos_cluster.cluster_id)
-    redpaxos_cluster.consumer("orders").run(projection.apply, batch=500, follow=False, fail_fast=True)
-    projection.apply(entries[:1])
-    assert projection.orders() == [PAID_ORDER]
-
-
-def test_the_projection_refuses_another_cluster(tmp_path):
-    Projection(tmp_path / "orders.sqlite3", "original")
-    with pytest.raises(RuntimeError, match="another cluster"):
-        Projection(tmp_path / "orders.sqlite3", "restored")

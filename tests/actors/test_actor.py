@@ -113,6 +113,8 @@ def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
             "_handle_failure",
         },
         "compatibility.py": {"_ActorStop", "_handle_receive", "_start_actor_loop", "_stop"},
+        # The second is the function of `sys`, which Pykka calls too.
+        "watchdog.py": {"_actor_loop", "_current_frames"},
     }
     private = {name for file in Path(pykka.__file__).parent.glob("*.py") for name in private_names(file.read_text())}
     assert private & private_names("from pykka._envelope import Envelope")
@@ -120,9 +122,10 @@ def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
         assert private & private_names(file.read_text()) == listed.get(file.name, set()), file
 
 
-def test_only_the_actors_and_the_handlers_of_consumers_import_pykka():
+def test_only_the_actors_their_command_and_the_handlers_of_consumers_import_pykka():
     folders = ("redpaxos", "actors", "paxos", "transport")
     sources = {file.resolve(): file.read_text() for folder in folders for file in (ROOT / folder).rglob("*.py")}
     importers = [file for file, source in sources.items() if "import pykka" in source or "from pykka" in source]
     handlers = ROOT / "redpaxos/consumers/handlers.py"
-    assert {file for file in importers if file.parent != TEXTBOOK} == {ACTOR, ACTOR.with_name("roles.py"), handlers}
+    expected = {ACTOR, ACTOR.with_name("roles.py"), handlers, ROOT / "redpaxos/cli/actor_process/stopping.py"}
+    assert {file for file in importers if file.parent != TEXTBOOK} == expected
