@@ -110,7 +110,7 @@ services:
       - |
         until redpaxos health; do sleep 1; done
         redpaxos propose --id hello --if-last-revision 0 "Hello, Paxos!" >/dev/null 2>&1
-        touch /tmp/healthy
+        touch /tmp/chosen
         exec redpaxos log tail
     environment: *environment
     tmpfs: [/tmp]
@@ -119,7 +119,7 @@ services:
       n2: {condition: service_healthy}
       n3: {condition: service_healthy}
     healthcheck:
-      test: [CMD, test, -e, /tmp/healthy]
+      test: [CMD, test, -e, /tmp/chosen]
       interval: 2s
       timeout: 2s
       start_period: 60s

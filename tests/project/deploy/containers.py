@@ -4,6 +4,7 @@ It needs only the standard library, because redpaxos and its clients run in the 
 """
 
 import json
+import secrets
 import shlex
 import signal
 import subprocess
@@ -111,7 +112,8 @@ class Project:
 
     def publish(self, value, server="redis"):
         """Publish a proposal with redis-cli, and repeat it until the cluster acknowledges it."""
-        request = json.dumps({"id": value, "value": value, "reply": value})
+        # The id must not contain the value, because ids survive a wipe.
+        request = json.dumps({"id": secrets.token_hex(8), "value": value, "reply": value})
         replies = self.sandbox.directory / "replies"
 
         def is_chosen():
@@ -257,11 +259,13 @@ CHECKS = {"actors": check_actors, "compose": check_nodes, "roles": check_roles}
 
 
 def run_checks(sandbox, names):
+    sandbox.run("docker/build containers")
+    # The make targets use several files, so every file must prove to be private before anything is built or started.
+    projects = {name: Project(sandbox, f"docker/{name}.yaml") for name in CHECKS}
+    sandbox.configuration("docker/compose.yaml", "docker/publish.yaml")
     with step("build the image"):
         sandbox.run("docker/build containers docker/roles.yaml")
     try:
-        # `make down` uses two files, so every file must prove to be private before the first check.
-        projects = {name: Project(sandbox, f"docker/{name}.yaml") for name in CHECKS}
         for name in names:
             with projects[name] as project:
                 CHECKS[name](sandbox, project)

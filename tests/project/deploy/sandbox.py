@@ -41,7 +41,8 @@ class Sandbox:
         ignore = shutil.ignore_patterns("__pycache__", ".env")
         for name in (*context, ".dockerignore", "Makefile", "docker"):
             if (ROOT / name).is_dir():
-                shutil.copytree(ROOT / name, directory / name, symlinks=True, ignore=ignore)
+                # The Compose files are rewritten below, which would change the target of a link.
+                shutil.copytree(ROOT / name, directory / name, symlinks=name != "docker", ignore=ignore)
             else:
                 shutil.copy(ROOT / name, directory)
         for file in directory.glob("docker/*.yaml"):
@@ -79,10 +80,13 @@ class Sandbox:
             raise CheckError(f"`{script.strip()}` exited with {result.returncode}:\n{result.stdout}{result.stderr}")
         return result.stdout
 
-    def configuration(self, file):
-        """Return a Compose file as Docker resolves it. Raise CheckError if an edit makes it reach beyond this copy."""
-        found = json.loads(self.run(f"docker compose -f {file} config --format json"))
+    def configuration(self, *files):
+        """Return Compose files as Docker merges them. Raise CheckError if an edit makes them reach beyond this copy."""
+        found = json.loads(self.run(f"docker compose -f {' -f '.join(files)} config --format json"))
         names = [each["name"] for each in (found, *found["volumes"].values(), *found["networks"].values())]
+        for service in found["services"].values():
+            if "build" in service:
+                names += [service.get("image", found["name"]), *service["build"].get("tags", ())]
         foreign = [name for name in names if not name.startswith(self.name)]
         foreign += [f"the device of {name}" for name, volume in found["volumes"].items() if "driver_opts" in volume]
         for service in found["services"].values():
@@ -91,5 +95,5 @@ class Sandbox:
             if not {f"redis://{name}:6379" for name in found["services"]}.issuperset(servers):
                 foreign.append("another Redis server")
         if foreign:
-            raise CheckError(f"{file} uses {foreign[0]}, which may hold your data; run the test in a clean checkout")
+            raise CheckError(f"{files[-1]} uses {foreign[0]}, which may be yours; run the test in a clean checkout")
         return found

@@ -36,6 +36,19 @@ def test_the_copy_shares_no_project_image_or_port_with_the_user(sandbox):
     assert "of-the-user" not in sandbox.environment.values()
 
 
+def test_a_linked_compose_file_is_left_unchanged(tmp_path, monkeypatch):
+    for name in ("docker", "copy"):
+        (tmp_path / name).mkdir()
+    for name in (".dockerignore", "Makefile"):
+        (tmp_path / name).touch()
+    (tmp_path / "mine.yaml").write_text("name: mine")
+    (tmp_path / "docker/mine.yaml").symlink_to(tmp_path / "mine.yaml")
+    monkeypatch.setattr("tests.project.deploy.sandbox.ROOT", tmp_path)
+    copy = Sandbox(tmp_path / "copy")
+    assert (copy.directory / "docker/mine.yaml").read_text() == f"name: {copy.name}-mine"
+    assert (tmp_path / "mine.yaml").read_text() == "name: mine"
+
+
 def test_the_manual_has_each_block_that_the_checks_run_and_none_names_a_users_image_or_volume(sandbox):
     wanted = re.findall(r'printed\("(.+?)"\)', (ROOT / "tests/project/deploy/containers.py").read_text())
     text = "".join(map(sandbox.printed, wanted))
@@ -47,6 +60,7 @@ def test_the_manual_has_each_block_that_the_checks_run_and_none_names_a_users_im
     ("edit", "named"),
     [
         ({"name": "mine"}, "mine"),
+        ({"services": {"n1": {"build": {}, "image": "redpaxos"}}}, "redpaxos"),
         ({"volumes": {"n1": {"name": "precious"}}}, "precious"),
         ({"networks": {"default": {"name": "shared"}}}, "shared"),
         ({"services": {"n1": {"volumes": [{"type": "bind", "source": "/srv/n1"}]}}}, "/srv/n1"),

@@ -239,6 +239,14 @@ def test_a_failed_start_shows_which_service_is_unhealthy(tmp_path, script, servi
     assert "PUBLISH" not in result.stdout
 
 
+@pytest.mark.parametrize(("broken", "stopped"), [("none", ["compose", "actors"]), ("actors", ["compose"])])
+def test_make_down_succeeds_even_if_an_edit_of_the_roles_breaks_the_actors_file(tmp_path, broken, stopped):
+    (tmp_path / "docker").write_text(f'#!/bin/sh\n[ "$3" != docker/{broken}.yaml ] && echo "$*"')
+    (tmp_path / "docker").chmod(0o755)
+    output = subprocess.check_output(["make", "down"], cwd=ROOT, env={"PATH": f"{tmp_path}:{os.defpath}"}, text=True)
+    assert re.findall(r"(\w+)\.yaml down", output) == stopped
+
+
 def test_make_actors_prints_the_commands_of_its_compose_file(tmp_path):
     pattern = re.compile(r"actors\.yaml exec .*")
     publish, show = pattern.findall((ROOT / "docker/actors.yaml").read_text())
