@@ -36,7 +36,7 @@ def test_the_python_of_every_page_passes_mypy(tmp_path):
         padding = "\n" * (block.line - head.count("\n"))
         (tmp_path / f"{module_of(block)}.py").write_text(head + padding + block.text, encoding="utf-8")
     shutil.copy(ROOT / "tests/project/manual/typed_actors.py", tmp_path)
-    for name in ("app", "events", "projection"):
+    for name in ("app", "erasure", "events", "projection"):
         assert not (tmp_path / f"{name}.py").exists()
         shutil.copy(ROOT / f"examples/orders/{name}.py", tmp_path)
     command = [sys.executable, "-m", "mypy", *map(str, sorted(tmp_path.glob("*.py")))]

@@ -73,6 +73,7 @@ def _not_implemented(*arguments):
 # Not "win32", for which libraries would load the DLLs of Windows.
 sys.platform = "simulated-windows"
 sys.modules.update(dict.fromkeys(("fcntl", "resource", "termios", "pty", "tty", "pwd", "grp", "readline", "uvloop")))
+sys.modules["psutil"] = None  # It refuses this platform, and redis-py imports it through OpenTelemetry's SDK.
 socket.socketpair.__defaults__ = (socket.AF_UNIX, socket.SOCK_STREAM, 0)
 not_linux.remove(
     os,
