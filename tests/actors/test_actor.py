@@ -111,6 +111,7 @@ def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
             "_actor_loop_running",
             "_actor_loop_teardown",
             "_handle_failure",
+            "_start_actor_loop",
         },
         "compatibility.py": {"_ActorStop", "_handle_receive", "_start_actor_loop", "_stop"},
         # The second is the function of `sys`, which Pykka calls too.
