@@ -12,6 +12,7 @@ from tests.recipes.simulation import RecipeSimulation, plain_plan, run
 
 @pytest.mark.parametrize("recipe", RECIPES)
 @pytest.mark.slow
+@pytest.mark.timeout(120)  # A mutant's test otherwise gets 30 s, which seven runs can exceed on a busy machine.
 def test_a_recipe_keeps_its_invariants_under_the_faults_of_its_users(recipe):
     # Only about one run in three shows a barrier's miscount.
     for seed in range(7 if recipe == "barrier" else 2):
