@@ -34,7 +34,7 @@ from redpaxos.errors import AddressError, RejectedError
 from redpaxos.paxos.aliases import ALIASES, ORIGINALS, alias_conflict, name_with_alias, resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
-from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.settings import ExtendedSettings, Settings, settings_from
 from redpaxos.rpc.invalid import why_invalid
 from redpaxos.support.text import (
     DURATION_EXAMPLES,
@@ -260,13 +260,13 @@ def read_config(path: Path) -> ConfigFile:
     settings = _with_sizes(f"{path}: [settings] ", settings)
     table = _with_durations(f"{path}: ", table)
     # The settings come first, so that an error names the one setting, and not the whole table.
-    settings = _checked(f"{path}: [settings] ", settings, Settings)
+    settings = _checked(f"{path}: [settings] ", settings, ExtendedSettings)
     table = _checked(f"{path}: ", table | {"settings": settings}, ConfigFile)
     try:
-        msgspec.convert(settings, Settings).checked()
+        checked = settings_from(settings).checked()
     except ConfigurationError as error:
         raise ConfigurationError(f"{path}: [settings] {error}") from error
-    return msgspec.convert(table, ConfigFile)
+    return msgspec.structs.replace(msgspec.convert(table, ConfigFile), settings=checked)
 
 
 def read_toml(path: str | Path, noun: str, *, limit_bytes: int | None = None) -> dict[str, Any]:
@@ -381,15 +381,15 @@ def _checked(where: str, table: dict[str, Any], kind: type[ConfigFile] | type[Se
 
     Raises ConfigurationError for the first key that is unknown, has a value of the wrong type or contradicts its alias.
     """
-    names = [name for name in kind.__struct_fields__ if name not in ALIASES]
+    types = {field.name: field.type for field in msgspec.structs.fields(kind) if field.name not in ALIASES}
     for key, value in table.items():
         name = ALIASES.get(key, key)
-        if name not in names:
-            keys = ", ".join(each for each in names if each != ORIGINALS)
+        if name not in types:
+            keys = ", ".join(each for each in types if each != ORIGINALS)
             raise ConfigurationError(f"{where}unknown key {key!r}; the keys are {keys}")
         if table.get(name, value) != value and name != key:
             raise ConfigurationError(f"{where}{alias_conflict(key, name)}")
-        if reason := why_invalid(key, value, kind.__annotations__[name]):
+        if reason := why_invalid(key, value, types[name]):
             # A list of URLs or command arguments may contain passwords.
             if name in ("redis", "credentials_command") and isinstance(value, list | dict):
                 raise ConfigurationError(f"{where}{key} = …: {key} must be text, or a list of texts")

@@ -54,7 +54,7 @@ def test_two_names_with_different_values_are_an_error(alias, name):
 
 @each_setting
 def test_a_dictionary_of_all_fields_can_be_changed_under_either_name(alias, name):
-    settings = Settings(**{alias: 4}, hung_actor_seconds=3)
+    settings = Settings(**{alias: 4})
     assert resolve_aliases(asdict(settings)) == settings.as_dict()
     for key in (alias, name):
         assert resolve_aliases(asdict(settings) | {key: 5}) == settings.as_dict() | {name: 5}
@@ -77,11 +77,6 @@ def test_all_fields_are_json_and_an_alias_has_the_value_of_its_setting(alias, na
 def test_settings_that_release_7_has_pickled_keep_their_values():
     settings = Settings(retention_entries=4)
     assert Settings(*settings.as_dict().values(), *[msgspec.UNSET] * len(SETTINGS)) == settings
-
-
-def test_a_pickle_keeps_a_setting_that_release_7_lacks():
-    settings = Settings(retention_entries=4, hung_actor_seconds=3)
-    assert pickle.loads(pickle.dumps(settings)) == settings  # noqa: S301
 
 
 def test_input_loses_its_aliases_and_output_gains_them():

@@ -1,15 +1,17 @@
 """Settings that cannot work are refused with a message that names them."""
 
 import math
+import pickle
 from pathlib import Path
 
 import msgspec
 import pytest
 
 from redpaxos.config.options import read_config
+from redpaxos.node.config import changed_settings
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
-from redpaxos.paxos.settings import SETTING_NAMES, Settings, batch_limit
+from redpaxos.paxos.settings import EXTENDED_NAMES, SETTING_NAMES, Settings, batch_limit, settings_from
 
 UNLIMITED_BY_ZERO = ("retention_entries", "retention_bytes", "retention_days", "duplicate_window_days", "scrub_seconds")
 NUMBERS = [name for name in SETTING_NAMES if name != "quorum_first"]
@@ -79,5 +81,26 @@ def test_a_time_of_a_whole_day_is_accepted() -> None:
 def test_the_error_for_an_unknown_key_lists_only_settings(tmp_path: Path) -> None:
     path = tmp_path / "config.toml"
     path.write_text("[settings]\nheartbeat = 1")
-    with pytest.raises(ConfigurationError, match=f"the keys are {', '.join(SETTING_NAMES)}$"):
+    with pytest.raises(ConfigurationError, match=f"the keys are {', '.join(SETTING_NAMES + EXTENDED_NAMES)}$"):
         read_config(path)
+
+
+@pytest.mark.parametrize("value", [0, -1, math.nan, math.inf, 86_401])
+def test_a_newer_setting_has_the_same_bounds(value: float) -> None:
+    with pytest.raises(ConfigurationError, match=r"^hung_actor_seconds must be"):
+        settings_from({"hung_actor_seconds": value}).checked()
+
+
+def test_a_newer_setting_survives_the_file_a_change_and_a_pickle(tmp_path: Path) -> None:
+    path = tmp_path / "config.toml"
+    path.write_text('[settings]\nhung_actor_seconds = "3s"')
+    settings = changed_settings(read_config(path).settings, {"kept_entry_count": 4})
+    loaded = pickle.loads(pickle.dumps(settings))  # noqa: S301
+    assert (loaded.hung_actor_seconds, loaded.retention_entries) == (3, 4)
+
+
+def test_the_fields_of_a_subclass_directly_follow_those_of_release_10() -> None:
+    class Regional(Settings, frozen=True):
+        region: str = ""
+
+    assert Regional.__match_args__[-2:] == ("original_values", "region")

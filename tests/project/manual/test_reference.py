@@ -11,7 +11,7 @@ from redpaxos.config.options import ConfigFile, read_config
 from redpaxos.gateway.serving import monitoring
 from redpaxos.node import metrics
 from redpaxos.paxos.aliases import ALIASES
-from redpaxos.paxos.settings import SETTING_NAMES, Settings
+from redpaxos.paxos.settings import EXTENDED_NAMES, SETTING_NAMES, Settings
 from tests.project.manual.api import REFERENCE
 from tests.project.manual.pages import PAGES, ROOT, blocks, quoted, read, table
 
@@ -87,14 +87,16 @@ def test_every_setting_is_listed_with_its_default():
         for name, default in zip(quoted(names), defaults.split(", "), strict=True):
             number, _, unit = default.partition(" ")
             listed[name] = True if default == "true" else float(number) * _UNITS[unit]
-    assert listed == {name: getattr(Settings(), name) for name in SETTING_NAMES}
+    assert listed == {name: getattr(Settings(), name) for name in SETTING_NAMES + EXTENDED_NAMES}
 
 
 def test_the_settings_that_other_pages_name_exist_and_have_the_values_given():
     # The names of metrics look the same.
     text = "".join(read(page) for page in PAGES if page != "docs/monitoring.md")
     text = text.replace(section("docs/reference.md", "Metrics"), "")
-    assert set(re.findall(r"`(?!redpaxos_)(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(SETTING_NAMES)
+    assert set(re.findall(r"`(?!redpaxos_)(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(
+        SETTING_NAMES + EXTENDED_NAMES
+    )
     assert [
         name
         for name, value in re.findall(r"`(\w+_seconds)` \(([\d.]+)\)", text)
