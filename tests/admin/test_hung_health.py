@@ -18,7 +18,7 @@ CASES = [
     (["n1"], True, "n1 is hung; one more failure would stop the cluster"),
     (["n1", "n2"], False, "no quorum: 3 of 3 acceptors respond; n1, n2 are hung"),
     (["p1"], False, "or another proposer takes over; p1 is hung"),
-    (["p2"], True, "p2 is hung; the loss of p1 would stop the cluster, since no other proposer responds"),
+    (["p2"], True, "p2 is hung; the loss of p1 would stop the cluster, since no other proposer can lead"),
 ]
 
 
