@@ -13,6 +13,7 @@ in the same way (name_index.py).
 """
 
 import contextlib
+import re
 import threading
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
@@ -64,7 +65,9 @@ class IndexFiles(ABC, Generic[F, T]):
 
     def open(self, first_id_revision: int, is_valid: Callable[[Coverage], bool]) -> Coverage | None:
         """Open the valid files that cover a contiguous range starting at this revision. Return the last one's range."""
-        paths = [path for path in self._directory.iterdir() if path.name.startswith(self._prefix)]
+        # The name of another kind may begin with the name of this one.
+        own_name = re.compile(rf"{re.escape(self._prefix)}(?![a-z]+-)")
+        paths = [path for path in self._directory.iterdir() if own_name.match(path.name)]
         found: list[F] = []
         try:
             for path in paths:

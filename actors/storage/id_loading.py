@@ -88,8 +88,7 @@ def _load_streams(database: Database) -> None:
 def _has_last_run(database: Database, coverage: Coverage) -> bool:
     """Return whether the log has the run with which a file of the name index ends, or has trimmed that run.
 
-    After a power failure, or beside a stale copy of the store, a file may be ahead of the log. An older release leaves
-    such a file in place while it appends, so the log's length alone proves little.
+    After a power failure, or beside a stale copy of the store, a file may be ahead of the log.
     """
     if coverage.last_revision < database.ids.horizon(LOG).first_revision:
         run = _last_run_through(database, END_SLOT)

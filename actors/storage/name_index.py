@@ -4,12 +4,15 @@ The index consists of two sorted sets. *Names* has each stream's name, and never
 last revision of each run, and expires with the entries. Both are derived from the table `slot_runs`. Each keeps its
 latest runs in a table in memory, and the others in sorted files that are managed like id files (id_files.py).
 
-Execution never needs this index, so a set may be *incomplete*: its files are missing or damaged, or an older release
-has appended to the log. The set then ignores new slots, and the store feeds it the log's notes in short steps, until it
-has caught up. Meanwhile, reads scan what the set lacks.
+Execution never needs this index, so a set may be *incomplete*: its files are missing or damaged. The set then ignores
+new slots, and the store feeds it the log's notes in short steps, until it has caught up. Meanwhile, reads scan what the
+set lacks.
 
 A table is written at the latest when that of the heads is (stream_index.py). So opening a store normally completes both
 sets with the rows that it reads anyway.
+
+The files' names begin like those of the heads, so that a release without this index deletes them as invalid heads.
+Otherwise they would outlast whatever that release does to the log, and could not be validated after a trim.
 """
 
 from bisect import bisect_left
@@ -195,8 +198,8 @@ class NameIndex:
 
     def __init__(self, path: Path, store_id: bytes) -> None:
         path = path.absolute()  # An application may change its working directory.
-        self._names = SortedSet(lambda: _NameFiles(path, "names"), store_id)
-        self._runs = SortedSet(lambda: _RunFiles(path, "runs"), store_id)
+        self._names = SortedSet(lambda: _NameFiles(path, "heads-names"), store_id)
+        self._runs = SortedSet(lambda: _RunFiles(path, "heads-runs"), store_id)
         self.sets = self._names, self._runs
 
     def open_files(self, first_revision: int, loaded_revision: int, is_valid: Callable[[Coverage], bool]) -> None:

@@ -113,7 +113,7 @@ class Log:
                 self.write([Removed(LOG, slot.slot, *revisions, (), *kept)])
 
     def files(self, *kinds):
-        return [file for kind in kinds or KINDS for file in sorted(self.store.path.parent.glob(f"*-{kind}-*"))]
+        return [file for kind in kinds or KINDS for file in sorted(self.store.path.parent.glob(f"*-{kind}-[0-9]*"))]
 
     def saved(self):
         return {file.name: file.read_bytes() for file in self.files()}
@@ -175,7 +175,7 @@ def test_the_index_agrees_with_the_scan_in_a_random_history(log, seed, monkeypat
             case 1:
                 log.reopen()
             case 2:
-                # An older release leaves the files as they were, and a power failure may leave any mixture.
+                # A power failure may leave any mixture of earlier files.
                 mixture = rng.choice(earlier) | rng.choice(earlier)
                 log.reopen({name: content for name, content in mixture.items() if rng.random() < 0.9})
             case 3 if log.files():

@@ -72,7 +72,7 @@ def assert_has(store, end, first_kept=0):
 
 
 def files_of(path, kind):
-    return sorted(path.parent.glob(f"*-{kind}-*"))
+    return sorted(path.parent.glob(f"*-{kind}-[0-9]*"))
 
 
 def change(path, statement):
