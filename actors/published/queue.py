@@ -143,6 +143,16 @@ class JsonQueue:
         """Return at most `count` proposals for a starting node."""
         return self._take(min(count, _FOLLOWER_CYCLE_COUNT), _FOLLOWER_CYCLE_BYTES)
 
+    def take_unless(self, stays: Callable[[bytes], bool], positions: range) -> list[bytes]:
+        """Return the proposals at these positions, except those that stay in the queue."""
+        taken = []
+        for position in reversed(positions):
+            if not stays(self.proposals[position]):
+                taken.append(self.proposals[position])
+                del self.proposals[position]
+        self._taken_bytes += sum(map(len, taken)) + _REQUEST_BYTES * len(taken)
+        return taken[::-1]
+
     def take_reads(self, count: int = _READ_CYCLE_COUNT) -> tuple[list[bytes], int]:
         """Return at most `count` of the oldest reads, and how many were dropped since the last call."""
         dropped_count = self._dropped_read_count - self._reported_read_count

@@ -1,15 +1,20 @@
 """A starting proposer leaves published requests queued until it knows the cluster version and the erasures.
 
 Without the version, the proposer would reject fields that the cluster accepts. Without the erasures, it cannot answer a
-retry. Each request waits at most for the request timeout, so that it is answered even without a quorum.
+retry. Each request waits at most for the request timeout, so that it is answered even without a quorum. Decrees
+and invalid proposals wait only if they have such a field.
 """
 
 from collections import deque
 from itertools import repeat, takewhile
 
 from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.errors import MalformedError
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.published.parsing import TooEarlyError, check_size, parse_proposal
 from redpaxos.paxos.releases import FIRST_RELEASE
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
+from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.requests.commands import CommandHandler
 
 
@@ -21,6 +26,16 @@ def is_starting(context: NodeContext, commands: CommandHandler, barrier: Erasure
         return False
     # A new cluster decides its version before its first slot. Only the leader knows whether that is still possible.
     return context.cluster_id.is_awaited if commands.leader == context.node else commands.is_log_empty()
+
+
+def needs_start(context: NodeContext, payload: bytes) -> bool:
+    """Return whether the answer to this proposal may depend on the cluster version or the erasures."""
+    try:
+        check_size(payload, context.settings.value_bytes)
+        group, command = parse_proposal(payload, context.releases.cluster)
+    except MalformedError as error:
+        return isinstance(error, TooEarlyError)
+    return group == LOG and not (command and rejection_reason(command, context.settings, allows_headers=True))
 
 
 class Deadlines:

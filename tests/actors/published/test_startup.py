@@ -38,9 +38,7 @@ def answers(stage, name="rejected"):
         ({"value": 1}, f"unknown: {NO_QUORUM}"),
         ({"value": 1, "stream": "s"}, "unknown: "),
         ({"read": 1, "reply": "me"}, "unknown: "),
-        ({"value": 1, "decree": "d"}, f"unknown: {NO_QUORUM}"),
-        ({"valu": 1}, "not a proposal: unknown key"),
-        ({"value": "x" * 2000}, "the value has 2002 bytes"),
+        ({"value": 1, "decree": "d", "reply": "me"}, "unknown: "),
     ],
 )
 def test_without_a_quorum_each_request_is_answered_at_its_own_timeout(request_fields, reason):
@@ -54,6 +52,20 @@ def test_without_a_quorum_each_request_is_answered_at_its_own_timeout(request_fi
     wait(stage, 2999)
     assert [each["id"] for each in answers(stage)] == ["early", "late"]
     assert all(each["reason"].startswith(reason) for each in answers(stage))
+
+
+def test_invalid_proposals_overtake_those_that_wait():
+    stage = Stage(ProposerCycle, settings=Settings(value_bytes=2000))
+    publish(stage, id="first", value=1)
+    wait(stage, 1000)
+    publish(stage, id="typo", valu=1)
+    publish(stage, id="second", value=2)
+    publish(stage, id="large", value="x" * 2000)
+    assert [each["reason"][:14] for each in answers(stage)] == ["not a proposal", "the value has "]
+    wait(stage, 2000)
+    assert [each["id"] for each in answers(stage)] == ["typo", "large", "first"]
+    wait(stage, 1000)
+    assert answers(stage)[-1]["id"] == "second"
 
 
 def test_a_queued_request_starts_a_timer():
