@@ -2,6 +2,7 @@
 
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
+from typing import Any
 
 import pykka
 
@@ -20,4 +21,12 @@ def stopping_new_actors() -> Iterator[None]:
             earlier.update(actor.actor_urn for actor in started)
             with ExitStack() as stopping:  # The newest stops first, and one that hangs does not spare the others.
                 for actor in started:
-                    stopping.callback(actor.stop, timeout=_STOP_SECONDS)
+                    stopping.callback(_stop, actor)
+
+
+def _stop(actor: "pykka.ActorRef[Any]") -> None:
+    try:
+        actor.stop(timeout=_STOP_SECONDS)
+    except pykka.Timeout as error:
+        error.add_note(f"the actor {actor} did not stop, because its thread is blocked or busy")
+        raise

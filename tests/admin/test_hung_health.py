@@ -16,7 +16,7 @@ CASES = [
     ([], True, "which is a quorum"),
     (["l1"], True, "which is a quorum"),
     (["n1"], True, "n1 is hung; one more failure would stop the cluster"),
-    (["n1", "n2"], False, "no quorum: 3 of 3 acceptors respond; n1, n2 are hung"),
+    (["n1", "n2"], False, "no quorum: 3 of 3 acceptors respond, but too few can vote; n1, n2 are hung"),
     (["p1"], False, "or another proposer takes over; p1 is hung"),
     (["p2"], True, "p2 is hung; the loss of p1 would stop the cluster, since no other proposer can lead"),
 ]
