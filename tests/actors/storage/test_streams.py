@@ -55,6 +55,9 @@ def settle(store):
     while jobs := [files._job for files in store.checked.ids.streams.files if files._job]:  # noqa: SLF001
         jobs[0].exception()
         store.write([KnownChosen(LOG, 0)], sync=False)
+    for each in store.checked.ids.streams.names.sets:
+        if job := each.files._job:  # noqa: SLF001
+            job.exception()
 
 
 def fill(store, slots):
