@@ -21,10 +21,10 @@ def stopping_new_actors() -> Iterator[None]:
             earlier.update(actor.actor_urn for actor in started)
             with ExitStack() as stopping:  # The newest stops first, and one that hangs does not spare the others.
                 for actor in started:
-                    stopping.callback(_stop, actor)
+                    stopping.callback(_stop_or_name, actor)
 
 
-def _stop(actor: "pykka.ActorRef[Any]") -> None:
+def _stop_or_name(actor: "pykka.ActorRef[Any]") -> None:
     try:
         actor.stop(timeout=_STOP_SECONDS)
     except pykka.Timeout as error:
