@@ -169,9 +169,19 @@ def poll_behind_a_trim(run, client):
 @_seeded(window_slots=1)
 def recovered_erasure(run, client):
     """A new leader has only heard of an erasure, and recovers the erased entry from the votes."""
+    _erase_and_crash(run, client, ("Decided", "ChosenPage", "VotesPage"))
+
+
+@_seeded(window_slots=1)
+def unannounced_erasure(run, client):
+    """A new leader has missed even the heartbeats, so only its phase 1 finds the erasure."""
+    _erase_and_crash(run, client, ("Decided", "ChosenPage", "VotesPage", "Heartbeat"))
+
+
+def _erase_and_crash(run, client, lost_kinds):
     run.append(client, 1)
     leader = run.nodes[run.nemesis.leader()]
-    with losing(run.network, lambda source, target, kind: kind in ("Decided", "ChosenPage", "VotesPage")):
+    with losing(run.network, lambda source, target, kind: kind in lost_kinds):
         run.append(client, 1)
         run.erase(client, 2)
         run.sleep(0.3)
