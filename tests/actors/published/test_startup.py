@@ -95,6 +95,15 @@ def test_a_follower_answers_a_malformed_proposal_that_the_leader_may_have_missed
     assert [each["id"] for each in answers(stage)] == ["malformed"]
 
 
+def test_a_starting_follower_leaves_a_new_malformed_proposal_to_the_known_leader():
+    stage = Stage(ProposerCycle)
+    stage.play("n2", Heartbeat(OTHER, 0, is_recovering=True), target="everyone")
+    publish(stage, value=1, id="waits")
+    publish(stage, valu=1, id="malformed")
+    wait(stage, 1)
+    assert answers(stage) == []
+
+
 def test_without_a_leader_a_retry_is_repeated_once_the_wait_for_erasures_is_over():
     stage = Stage(ProposerCycle)
     publish(stage, value=1, id="a")
