@@ -77,8 +77,8 @@ def make_site(redis_server, tmp_path_factory):
 def test_a_majority_without_the_machine_keeps_voting_and_catches_up_once_it_has_it(make_site, caplog):
     site = make_site()
     site.start("n1", priority=2)
-    site.start("n2", "n3", machines=())
-    eventually(lambda: site.client.transfer_lead("n1"))
+    # Until the machine's first command, these two could win an election, and would reject that command.
+    site.start("n2", "n3", machines=(), priority=0)
     site.add_large()
     site.await_lacking("n2", "n3")
     assert f"n2 restarts without state, and votes but cannot lead, because it {LACKS}" in caplog.text

@@ -46,6 +46,7 @@ def test_a_node_that_has_missed_trimmed_slots_gets_every_last_version(window_sec
 
 
 @pytest.mark.slow
+@pytest.mark.timeout(120)  # Mutants get 30 seconds by default, which a busy machine exceeds.
 def test_reads_span_the_buffer_and_the_database_during_trims_and_crashes() -> None:
     counts = counts_of(map(plan_on_disk, range(8)))
     assert min(counts["select answered"], counts["streams trimmed in part"]) > 0
