@@ -95,7 +95,7 @@ class Repair:
             return NOTHING
         if attempt.damage.kind == "vote":
             return NOTHING if copy.row is None else self._vote_from_learned(attempt, source, copy, copy.row)
-        return self._take_learned(attempt, copy)
+        return self._take_learned(attempt, copy) + self._request_truncation(attempt, copy)
 
     # ---- votes -------------------------------------------------------------------------------------------------------
 
@@ -161,6 +161,16 @@ class Repair:
             # sender's, and a replica that restarts with an older snapshot copies a newer one.
             return self._replace(attempt, repaired, Truncated(copy.group, copy.slot + 1))
         return self._replace(attempt, repaired, *(self._numbered_as(copy) if is_kept_for_notes(row.value) else ()))
+
+    def _request_truncation(self, attempt: _Attempt, copy: LearnedCopy) -> Effects:
+        """Let this log catch up with the sender's truncation, if the copy may be unusable until then.
+
+        An interrupted wipe may have missed this node, and an idle log never truncates. The request for a vote makes the
+        replicas report their snapshots, and makes this one truncate as far as they have (replica/truncation.py).
+        """
+        if attempt.has_copy or self._is_truncated(copy) or copy.slot >= copy.truncated_end:
+            return NOTHING
+        return sending(EVERYONE, AskCopy(copy.group, copy.slot, wants_vote=True))
 
     def _may_lose_notes(self, copy: LearnedCopy) -> bool:
         """Return whether a snapshot covers the slot, and this log has the slots that may have superseded its notes."""

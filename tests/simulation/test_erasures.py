@@ -87,3 +87,9 @@ def test_a_wipe_waits_for_an_acceptor_that_is_cut_off():
 def test_a_node_that_an_interrupted_wipe_has_missed_deletes_its_damaged_vote():
     result = run(20998)
     assert result.violation is None, result.report()
+
+
+def test_a_node_that_an_interrupted_wipe_has_missed_repairs_its_damaged_row():
+    result = run(11191134)
+    assert result.violation is None, result.report()
+    assert result.fired[ROW_REPAIRED]

@@ -133,6 +133,21 @@ def test_a_copy_that_lacks_something_is_taken_only_if_this_store_needs_no_more(c
     assert repair.expired().send_local == ((DamageRepaired(LEARNED),) if is_taken else ())
 
 
+@pytest.mark.parametrize(
+    ("copy", "own", "asks"),
+    [
+        (COMPACTED_COPY, (TRIMMED,), True),
+        (DELETED_COPY, (TRIMMED,), True),
+        (DELETED_COPY, (Truncated(LOG, 1),), False),
+        (PURGED_COPY, (), False),
+        (replace(COPY, truncated_end=1), (), False),
+    ],
+)
+def test_a_log_that_must_truncate_before_its_repair_asks_for_the_snapshot_reports(copy, own, asks):
+    repair, _ = asking(LEARNED, *own)
+    assert said(repair.take("a2", copy)) == ([AskCopy(LOG, 0, wants_vote=True)] if asks else [])
+
+
 def test_nothing_is_sent_before_the_upgrade_is_finalized():
     repair = Repair(context("a1"), store_with())
     repair.add(VOTE)
