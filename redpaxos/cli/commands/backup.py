@@ -403,4 +403,4 @@ def _report(
         if header.previous:
             print_line(f"incremental backup {header.earlier_file_count} after {header.base}")
         for path in deleted or ():
-            print_line(f"deleted {path.name}")
+            say(f"deleted {path.name}")

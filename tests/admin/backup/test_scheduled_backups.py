@@ -185,7 +185,8 @@ def test_the_scheduled_command_keeps_seven_backups(install, start_main, redpaxos
     older = [dated(directory, day, header) for day in range(1, 10)]
     result = redpaxos(*arguments, env=variables)
     assert result.exit_code == 0
-    assert sorted(result.stdout.splitlines()[1:]) == [f"deleted {path.name}" for path in older[:3]]
+    assert result.stdout.splitlines()[1:] == []
+    assert sorted(result.stderr.splitlines()) == [f"redpaxos: deleted {path.name}" for path in older[:3]]
     assert sorted(directory.iterdir())[:-1] == older[-6:]
 
     # Erasures have caused many full backups on one day. The next run may be on a new day, and then drops one more.
