@@ -3,6 +3,9 @@
 Without the version, the proposer would reject fields that the cluster accepts. Without the erasures, it cannot answer a
 retry. Each request waits at most for the request timeout, so that it is answered even without a quorum. Decrees
 and invalid proposals wait only if they have such a field.
+
+The leader may have subscribed after a request that waited. So a follower answers such a request too, unless it sees the
+outcome in the log. It says `unknown:` only after a timeout, which lets the leader's answer come first.
 """
 
 from collections import deque
@@ -36,6 +39,22 @@ def needs_start(context: NodeContext, payload: bytes) -> bool:
     except MalformedError as error:
         return isinstance(error, TooEarlyError)
     return group == LOG and not (command and rejection_reason(command, context.settings, allows_headers=True))
+
+
+class FirstLeader:
+    """What a starting proposer knows about the first leader that it hears."""
+
+    def __init__(self, context: NodeContext, commands: CommandHandler) -> None:
+        self._commands = commands
+        self._may_be_joining = context.releases.cluster == FIRST_RELEASE
+        # Whether that leader may have subscribed after this proposer. False if a new node has joined a running cluster.
+        self.may_be_late = True
+
+    def observe(self) -> None:
+        """Check for the first sign of a leader. Call this after each cycle of the start."""
+        if self._may_be_joining and (self._commands.reported_ends or not self._commands.is_log_empty()):
+            self._may_be_joining = False
+            self.may_be_late = self._commands.is_log_empty()
 
 
 class Deadlines:

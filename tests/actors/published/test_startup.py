@@ -75,16 +75,70 @@ def test_a_queued_request_starts_a_timer():
     assert [seconds < 1 for seconds, _ in stage.timers.waiting] == [True]
 
 
-@pytest.mark.parametrize("chosen_end", [0, 100], ids=["new", "running"])
-def test_a_follower_keeps_the_proposals_that_waited_and_leaves_the_reads_to_the_leader(chosen_end):
-    stage = Stage(ProposerCycle)
-    publish(stage, value=1, id="a", stream="s")
-    publish(stage, read=1, reply="me")
-    stage.play("n2", Heartbeat(OTHER, 0), target="everyone")
+def follow(stage, chosen_end=0, seconds=0):
+    """End the start as a follower, and keep hearing the leader for this long."""
+    stage.play("n2", Heartbeat(OTHER, chosen_end, is_recovering=True), target="everyone")
     stage.wiring.context.releases.cluster = RELEASE
     stage.play("n2", Heartbeat(OTHER, chosen_end), target="everyone")
+    for _ in range(10 * seconds):
+        timers = stage.timers.waiting
+        stage.timers.waiting = [(left - 0.1, expire) for left, expire in timers if left > 0.1]
+        for expire in [expire for left, expire in timers if left <= 0.1]:
+            expire()
+        wait(stage, 100)
+        stage.play("n2", Heartbeat(OTHER, chosen_end), target="everyone")
+
+
+@pytest.mark.parametrize("chosen_end", [0, 100], ids=["new", "running"])
+def test_a_follower_keeps_the_proposals_that_waited_and_lets_the_leader_answer_first(chosen_end):
+    stage = Stage(ProposerCycle)
+    publish(stage, value=1, id="a", stream="s")
+    publish(stage, value=1, reply="me")
+    publish(stage, read=1, reply="me")
+    follow(stage, chosen_end, seconds=2)
     assert answers(stage) + answers(stage, "reply:me") == []
     assert stage.actor.report()["queued_proposals"] == 1
+
+
+@pytest.mark.parametrize(
+    ("request_fields", "reason"),
+    [
+        ({"read": 1}, "unknown: "),
+        ({"lookup": "a"}, "unknown: "),
+        ({"value": 1}, "unknown: "),
+        ({"value": 1, "id": "a"}, "unknown: "),
+        ({"values": [1], "stream": "s"}, "unknown: "),
+        ({"decree": "d"}, NO_QUORUM),
+        ({"decree": "d", "value": 1}, "unknown: "),
+        ({"value": "x" * 2100}, "the value has "),
+    ],
+)
+def test_a_follower_answers_what_the_first_leader_may_have_missed(request_fields, reason):
+    stage = Stage(ProposerCycle, settings=Settings(value_bytes=2000))
+    publish(stage, reply="me", **request_fields)
+    follow(stage, seconds=6)
+    assert [each["reason"][: len(reason)] for each in answers(stage, "reply:me")] == [reason]
+
+
+@pytest.mark.parametrize("is_joining", [True, False], ids=["joining a running cluster", "after the start"])
+def test_a_follower_leaves_to_the_leader_what_the_leader_has_received(is_joining):
+    stage = Stage(ProposerCycle, settings=Settings(value_bytes=2000))
+    if not is_joining:
+        publish(stage, value=0, reply="early")
+        follow(stage)
+    for fields in ({"read": 1}, {"value": 1}, {"decree": "d"}, {"value": "x" * 2100}):
+        publish(stage, reply="me", **fields)
+    follow(stage, chosen_end=100 if is_joining else 0, seconds=6)
+    assert answers(stage, "reply:me") == []
+
+
+def test_a_follower_does_not_answer_a_proposal_that_the_first_leader_has_chosen():
+    stage = Stage(ProposerCycle)
+    publish(stage, value=1, reply="me")
+    follow(stage)
+    stage.play("n2", Decided(OTHER, 0, encode_batch(OTHER, (Command("", b"1"),))), target="learners")
+    follow(stage, chosen_end=1, seconds=6)
+    assert answers(stage, "reply:me") == []
 
 
 def test_a_follower_answers_a_malformed_proposal_that_the_leader_may_have_missed():
