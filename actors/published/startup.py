@@ -21,14 +21,17 @@ from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.requests.commands import CommandHandler
 
 
-def is_starting(context: NodeContext, commands: CommandHandler, barrier: ErasureBarrier) -> bool:
+def is_starting(context: NodeContext, commands: CommandHandler, barrier: ErasureBarrier, *, is_joining: bool) -> bool:
     """Return whether the proposer has yet to learn the cluster version or the erasures."""
     if barrier.is_starting():
         return True
     if context.releases.cluster > FIRST_RELEASE:
         return False
     # A new cluster decides its version before its first slot. Only the leader knows whether that is still possible.
-    return context.cluster_id.is_awaited if commands.leader == context.node else commands.is_log_empty()
+    if commands.leader == context.node:
+        return context.cluster_id.is_awaited
+    # A node that joins a running cluster may copy the log for a long time, and leaves the requests to the leader.
+    return not is_joining and commands.is_log_empty()
 
 
 def needs_start(context: NodeContext, payload: bytes) -> bool:
@@ -51,10 +54,10 @@ class FirstLeader:
         self.may_be_late = True
 
     def observe(self) -> None:
-        """Check for the first sign of a leader. Call this after each cycle of the start."""
-        if self._may_be_joining and (self._commands.reported_ends or not self._commands.is_log_empty()):
+        """Check for the first heartbeat. Call this after each cycle of the start."""
+        if self._may_be_joining and self._commands.reported_ends:
             self._may_be_joining = False
-            self.may_be_late = self._commands.is_log_empty()
+            self.may_be_late = 0 in self._commands.reported_ends
 
 
 class Deadlines:

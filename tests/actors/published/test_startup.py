@@ -132,6 +132,27 @@ def test_a_follower_leaves_to_the_leader_what_the_leader_has_received(is_joining
     assert answers(stage, "reply:me") == []
 
 
+def test_a_follower_of_a_new_cluster_waits_for_the_first_slot_if_it_has_only_heard_of_it():
+    stage = Stage(ProposerCycle)
+    publish(stage, value=1, id="a", stream="s")
+    stage.play("n2", Heartbeat(OTHER, 0, is_recovering=True), target="everyone")
+    stage.play("n2", Heartbeat(OTHER, 1), target="everyone")
+    wait(stage, 2999)
+    assert answers(stage) == []
+    wait(stage, 1)
+    assert [each["reason"][:8] for each in answers(stage)] == ["unknown:"]
+
+
+def test_a_cluster_is_new_even_if_its_first_slot_arrives_in_one_cycle_with_the_first_heartbeat():
+    stage = Stage(ProposerCycle)
+    publish(stage, read=1, reply="me")
+    decided = Decided(OTHER, 0, encode_batch(OTHER, (Command("a", b"1"),)))
+    stage.put("n2", Heartbeat(OTHER, 0, is_recovering=True), target="everyone")
+    stage.play("n2", decided, target="learners")
+    follow(stage, chosen_end=1, seconds=4)
+    assert [each["reason"][:8] for each in answers(stage, "reply:me")] == ["unknown:"]
+
+
 def test_a_follower_does_not_answer_a_proposal_that_the_first_leader_has_chosen():
     stage = Stage(ProposerCycle)
     publish(stage, value=1, reply="me")

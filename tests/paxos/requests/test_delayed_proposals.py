@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.messages.local import StartCampaign
-from redpaxos.paxos.messages.wire import Accept, Heartbeat, Prepare, Promise, Vote
+from redpaxos.paxos.messages.wire import Accept, Decided, Heartbeat, Prepare, Promise, Vote
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.slots.batch import encode_batch
 from tests.paxos.requests.append_leader import Announcing, published
@@ -26,8 +26,10 @@ def test_a_new_leader_does_not_propose_again_what_it_has_recovered(text):
     assert node.announced[-1][1]["reason"] == "unknown: another leader may have decided this request already"
 
 
-def test_a_heartbeat_shows_that_the_log_is_not_empty():
-    commands = Announcing().roles.role(CommandHandler)
-    assert commands.is_log_empty()
+def test_the_log_is_empty_until_a_slot_is_executed():
+    node = Announcing()
+    commands = node.roles.role(CommandHandler)
     commands.handle("p2", Heartbeat(FORMER, 1))
+    assert commands.is_log_empty()
+    node.receive(Decided(FORMER, 0, encode_batch(FORMER, ())), "p2")
     assert not commands.is_log_empty()
