@@ -51,6 +51,12 @@ class Site:
             self.stack.callback(self.nodes[name].stop)
             self.nodes[name].start()
 
+    def start_with_machines_on_n1(self):
+        self.start("n1", priority=2)
+        # Until a machine is first used, these two could win an election, and would reject a command or a restore.
+        self.start("n2", "n3", machines=(), priority=0)
+        eventually(lambda: self.client.transfer_lead("n1"))
+
     def health(self):
         return Health([report for node in self.nodes.values() for report in node.reports(2)])
 
@@ -76,9 +82,7 @@ def make_site(redis_server, tmp_path_factory):
 
 def test_a_majority_without_the_machine_keeps_voting_and_catches_up_once_it_has_it(make_site, caplog):
     site = make_site()
-    site.start("n1", priority=2)
-    # Until the machine's first command, these two could win an election, and would reject that command.
-    site.start("n2", "n3", machines=(), priority=0)
+    site.start_with_machines_on_n1()
     site.add_large()
     site.await_lacking("n2", "n3")
     assert f"n2 restarts without state, and votes but cannot lead, because it {LACKS}" in caplog.text
@@ -159,9 +163,7 @@ def test_a_backup_is_restored_beside_a_majority_without_its_machines(make_site):
     old.sum.call(b"5")
     old.client.propose("entry")
     site = make_site()
-    site.start("n1", priority=2)
-    site.start("n2", "n3", machines=())
-    eventually(lambda: site.client.transfer_lead("n1"))
+    site.start_with_machines_on_n1()
     assert restore_backup(site.client, old.backup(), timeout=DEADLINE_SECONDS)
     site.await_lacking("n2", "n3")
     assert site.sum.call(b"1") == b"6"
