@@ -1,7 +1,7 @@
 """A session on three nodes in one process: the results that callers get, and when they have to wait."""
 
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 
@@ -11,6 +11,7 @@ from redpaxos.errors import HistoryLostError, NotDoneError, OutcomeUnknownError,
 from redpaxos.kv import Condition, Delete, Found, Get, Put, Subject, Written
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.replica.sessions import Sessions
 from tests.helpers.cluster import eventually
 from tests.helpers.group import MEMBERS, Group
 from tests.helpers.histories import Chronicle
@@ -29,6 +30,24 @@ def group(stopped_group: Group) -> Group:
     """Return a group that runs."""
     stopped_group.start()
     return stopped_group
+
+
+@pytest.fixture
+def count_spare_sessions(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
+    """Return a function that counts the sessions which retries have opened.
+
+    If the leader is slow, a client repeats its request for a session. It uses one, and the others expire.
+    """
+    requests = {}
+    open_session = Sessions.open
+
+    def record(sessions, action):
+        number = open_session(sessions, action)
+        requests[number] = action
+        return number
+
+    monkeypatch.setattr(Sessions, "open", record)
+    return lambda: len(requests) - len(set(requests.values()))
 
 
 def test_threads_share_one_session_and_each_gets_its_own_result(group: Group) -> None:
@@ -172,12 +191,12 @@ def test_a_callback_may_submit_the_next_operation(group: Group) -> None:
     assert done.wait(20.0)
 
 
-def test_a_closed_client_leaves_no_session_behind(group: Group) -> None:
+def test_a_closed_client_leaves_no_session_behind(group: Group, count_spare_sessions) -> None:
     group.kv.put("a", b"1")
 
     def require_sessions(count: int) -> None:
         reports = [report for report in group.client.status() if "sessions" in report]
-        assert [report["sessions"] for report in reports] == [count] * 3
+        assert [report["sessions"] for report in reports] == [count + count_spare_sessions()] * 3
 
     with group.connect() as other:
         other.kv.put("a", b"2")
@@ -204,7 +223,7 @@ def test_close_ends_open_operations_and_later_ones_fail(stopped_group: Group) ->
 
 
 @pytest.mark.slow
-def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watch_threads) -> None:
+def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watch_threads, count_spare_sessions) -> None:
     def count_sessions() -> int:
         return max(report["sessions"] for report in group.client.status() if "sessions" in report)
 
@@ -216,6 +235,6 @@ def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watc
                 assert not client.lock("kept", ttl=3000.0 + number).acquire(0.001)
             with client.party("guests", ttl=4000.0 + number):
                 pass
-        eventually(lambda: count_sessions() <= 9)
+        eventually(lambda: count_sessions() - count_spare_sessions() <= 9)
         assert threads.started == []
         assert kept.holds()
