@@ -129,7 +129,8 @@ def _interpreter_as_before() -> Iterator[None]:
     if sys.getswitchinterval() != switch_seconds:  # Setting it rounds it down.
         sys.setswitchinterval(switch_seconds)
     for logger, level, handlers, filters in before:
-        logger.setLevel(level)
+        if logger.level != level:  # Setting it visits every logger of the process.
+            logger.setLevel(level)
         logger.handlers, logger.filters = handlers, filters
 
 
