@@ -33,21 +33,23 @@ def group(stopped_group: Group) -> Group:
 
 
 @pytest.fixture
-def count_spare_sessions(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
-    """Return a function that counts the sessions which retries have opened.
+def count_surplus(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
+    """Return a function that counts the sessions which retries have opened, and which are still open.
 
-    If the leader is slow, a client repeats its request for a session. It uses one, and the others expire.
+    If the leader is slow, a client repeats its request for a session. It closes the surplus session only if it knows
+    the leader at that moment, and otherwise lets the session expire.
     """
-    requests = {}
+    first_by_request, surplus = {}, {}
     open_session = Sessions.open
 
-    def record(sessions, action):
-        number = open_session(sessions, action)
-        requests[number] = action
+    def record(sessions, request):
+        number = open_session(sessions, request)
+        if first_by_request.setdefault(request, number) != number:
+            surplus[number] = sessions
         return number
 
     monkeypatch.setattr(Sessions, "open", record)
-    return lambda: len(requests) - len(set(requests.values()))
+    return lambda: sum(sessions.find(number) is not None for number, sessions in surplus.copy().items())
 
 
 def test_threads_share_one_session_and_each_gets_its_own_result(group: Group) -> None:
@@ -191,12 +193,12 @@ def test_a_callback_may_submit_the_next_operation(group: Group) -> None:
     assert done.wait(20.0)
 
 
-def test_a_closed_client_leaves_no_session_behind(group: Group, count_spare_sessions) -> None:
+def test_a_closed_client_leaves_no_session_behind(group: Group, count_surplus) -> None:
     group.kv.put("a", b"1")
 
     def require_sessions(count: int) -> None:
         reports = [report for report in group.client.status() if "sessions" in report]
-        assert [report["sessions"] for report in reports] == [count + count_spare_sessions()] * 3
+        assert [report["sessions"] for report in reports] == [count + count_surplus()] * 3
 
     with group.connect() as other:
         other.kv.put("a", b"2")
@@ -223,7 +225,7 @@ def test_close_ends_open_operations_and_later_ones_fail(stopped_group: Group) ->
 
 
 @pytest.mark.slow
-def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watch_threads, count_spare_sessions) -> None:
+def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watch_threads, count_surplus) -> None:
     def count_sessions() -> int:
         return max(report["sessions"] for report in group.client.status() if "sessions" in report)
 
@@ -235,6 +237,6 @@ def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watc
                 assert not client.lock("kept", ttl=3000.0 + number).acquire(0.001)
             with client.party("guests", ttl=4000.0 + number):
                 pass
-        eventually(lambda: count_sessions() - count_spare_sessions() <= 9)
+        eventually(lambda: count_sessions() - count_surplus() <= 9)
         assert threads.started == []
         assert kept.holds()
