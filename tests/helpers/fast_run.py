@@ -1,4 +1,4 @@
-"""A pytest plugin with which `make test` avoids work that no fast test needs."""
+"""A pytest plugin with which `make test` and `make coverage` avoid work that no fast test needs."""
 
 import gc
 import re
@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-_ONLY_LONG_TESTS = re.compile(rb"^pytestmark = .*pytest\.mark\.(slow|prove)\b", re.MULTILINE)
+_ONLY_LONG_TESTS = re.compile(rb"^pytestmark = (\[[^#\n]*)?pytest\.mark\.(slow|prove)(,.*\]|\])?$", re.MULTILINE)
 
 
 def pytest_ignore_collect(collection_path: Path) -> bool | None:

@@ -38,7 +38,7 @@ DOCSTRINGS = {inspect.cleandoc(member.__doc__): path for path, member in reverse
 
 def rendered(docstring):
     """Return the tree of a docstring, with a message in it for each fault."""
-    from docutils.core import publish_doctree  # `make test` collects this file without installing docutils.
+    from docutils.core import publish_doctree  # The extra `test` lacks docutils.
 
     return publish_doctree(docstring, settings_overrides={"report_level": 2, "halt_level": 5, "warning_stream": False})
 

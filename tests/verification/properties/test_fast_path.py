@@ -467,7 +467,7 @@ def compare_leaders(seeds, *, is_mixed, kind=Surroundings):
 
 
 def test_a_short_comparison_reaches_every_branch_of_the_leaders_fast_path():
-    """These seeds give the coverage that `make test` requires. If a change shifts them, choose others."""
+    """These seeds give the coverage that `make coverage` requires. If a change shifts them, choose others."""
     counts = compare_leaders([1, 7], is_mixed=True)
     assert all(counts[kind, True] for kind in ("Call", "Submit", "Command")), counts
 
