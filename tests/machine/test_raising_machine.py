@@ -61,8 +61,12 @@ def test_a_node_that_alone_raises_stops_in_an_idle_cluster_and_the_caller_gets_t
     try:
         with Client(MemoryTransport(hub), "test") as client:
             await_finalization(client)
-            eventually(lambda: client.transfer_lead("n1"))
-            eventually(lambda: {one["leader"] for one in client.status() if "leader" in one} == {"n1"})
+
+            def let_n1_lead():
+                client.transfer_lead("n1")
+                assert {one["leader"] for one in client.status() if "leader" in one} == {"n1"}
+
+            eventually(let_n1_lead)
             assert client.machine("sum").call(b"5", timeout=DEADLINE_SECONDS) == b"5"
             with pytest.raises(NodeFailedError, match="state differs"):
                 nodes[broken_node].wait(DEADLINE_SECONDS)

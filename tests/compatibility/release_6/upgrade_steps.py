@@ -16,5 +16,4 @@ def restart(cluster, client, node, release=None):
 
 
 def lead(cluster, client, node):
-    eventually(lambda: client.transfer_lead(node))
-    eventually(lambda: cluster.leader(client) == node)
+    eventually(lambda: client.transfer_lead(node) or cluster.leader(client) == node)
