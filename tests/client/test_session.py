@@ -1,7 +1,7 @@
 """A session on three nodes in one process: the results that callers get, and when they have to wait."""
 
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from functools import partial
 
@@ -11,7 +11,8 @@ from redpaxos.errors import HistoryLostError, NotDoneError, OutcomeUnknownError,
 from redpaxos.kv import Condition, Delete, Found, Get, Put, Subject, Written
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.replica.sessions import Sessions
+from redpaxos.paxos.settings import CallSettings
+from redpaxos.rpc.sessions.resending import ResendTimer
 from tests.helpers.cluster import eventually
 from tests.helpers.group import MEMBERS, Group
 from tests.helpers.histories import Chronicle
@@ -33,23 +34,12 @@ def group(stopped_group: Group) -> Group:
 
 
 @pytest.fixture
-def count_surplus(monkeypatch: pytest.MonkeyPatch) -> Callable[[], int]:
-    """Return a function that counts the sessions which retries have opened, and which are still open.
-
-    If the leader is slow, a client repeats its request for a session. It closes the surplus session only if it knows
-    the leader at that moment, and otherwise lets the session expire.
-    """
-    first_by_request, surplus = {}, {}
-    open_session = Sessions.open
-
-    def record(sessions, request):
-        number = open_session(sessions, request)
-        if first_by_request.setdefault(request, number) != number:
-            surplus[number] = sessions
-        return number
-
-    monkeypatch.setattr(Sessions, "open", record)
-    return lambda: sum(sessions.find(number) is not None for number, sessions in surplus.copy().items())
+def late_resends(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let clients wait for a slow leader. A repeated request opens a second session, which may be left to expire."""
+    settings = CallSettings(first_resend_seconds=2.0, last_resend_seconds=2.0)
+    monkeypatch.setattr(
+        "redpaxos.rpc.sessions.session.ResendTimer", lambda loop, _, on_due: ResendTimer(loop, settings, on_due)
+    )
 
 
 def test_threads_share_one_session_and_each_gets_its_own_result(group: Group) -> None:
@@ -193,12 +183,13 @@ def test_a_callback_may_submit_the_next_operation(group: Group) -> None:
     assert done.wait(20.0)
 
 
-def test_a_closed_client_leaves_no_session_behind(group: Group, count_surplus) -> None:
+@pytest.mark.usefixtures("late_resends")
+def test_a_closed_client_leaves_no_session_behind(group: Group) -> None:
     group.kv.put("a", b"1")
 
     def require_sessions(count: int) -> None:
         reports = [report for report in group.client.status() if "sessions" in report]
-        assert [report["sessions"] for report in reports] == [count + count_surplus()] * 3
+        assert [report["sessions"] for report in reports] == [count] * 3
 
     with group.connect() as other:
         other.kv.put("a", b"2")
@@ -225,7 +216,8 @@ def test_close_ends_open_operations_and_later_ones_fail(stopped_group: Group) ->
 
 
 @pytest.mark.slow
-def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watch_threads, count_surplus) -> None:
+@pytest.mark.usefixtures("late_resends")
+def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watch_threads) -> None:
     def count_sessions() -> int:
         return max(report["sessions"] for report in group.client.status() if "sessions" in report)
 
@@ -237,6 +229,6 @@ def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watc
                 assert not client.lock("kept", ttl=3000.0 + number).acquire(0.001)
             with client.party("guests", ttl=4000.0 + number):
                 pass
-        eventually(lambda: count_sessions() - count_surplus() <= 9)
+        eventually(lambda: count_sessions() <= 9)
         assert threads.started == []
         assert kept.holds()
