@@ -3,6 +3,9 @@
 A client may have thousands of calls in flight. If the leader is slow, they all time out together. Searches are
 therefore coalesced: one call sends a request to the proposers, and all calls that search at about the same time share
 the responses.
+
+Two proposers can claim to lead within milliseconds, and their claims can arrive in either order. The whole client
+follows the claim that arrived last. If that proposer was deposed, it declines the next call, which is then retried.
 """
 
 import math
@@ -97,7 +100,8 @@ class LeaderFinder:
 
         def first_that(test: Wanted) -> ProposerId | None:
             """Return the first proposer that has responded since the request and matches the predicate."""
-            for answer in self._responses.values():
+            responses = self._responses.values()
+            for answer in reversed(responses) if test is leads else responses:  # The last claim to lead counts.
                 if answer.request >= request and test(answer.proposer, answer.leader):
                     return answer.proposer
             return None
@@ -117,6 +121,13 @@ class LeaderFinder:
             if (found := await self.search(wanted, min(deadline, self._loop.now + SEARCH_SECONDS))) is not None:
                 return found
         return None
+
+    def possible_leaders(self, node: str = "") -> list[ProposerId]:
+        """Return the proposers whose last response claimed the lead, even suspected ones, and that of `node`.
+
+        A message that is never retried must go to all of them.
+        """
+        return [response.proposer for source, response in self._responses.items() if source in (response.leader, node)]
 
     def suspect(self, proposer: ProposerId | None) -> None:
         """Mark a proposer as suspected after a failed call, so that the next call does not start with it."""

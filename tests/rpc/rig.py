@@ -58,10 +58,14 @@ class Rig:
 
     def receive_together(self, node, messages, group=LOG):
         """Deliver a node's messages in one frame."""
+        self.run_pass(self.delivery(node, messages, group))
+
+    def delivery(self, node, messages, group=LOG):
+        """Return a function for run_pass() that delivers a node's messages in one frame."""
         channel = Channels("test").outgoing("client-1", node)
         framed = tuple(GroupMessage(group, message) for message in messages)
         envelope = Envelope("test", node, "", "", 1, next(self._numbers), framed, offer=RELEASE)
-        self.run_pass(lambda: self.engine.connection.receive(channel, CODEC.encode(envelope, channel)))
+        return lambda: self.engine.connection.receive(channel, CODEC.encode(envelope, channel))
 
     def names(self, node, leader, incarnation=1, members=()):
         """Let a node report which node it considers the leader."""

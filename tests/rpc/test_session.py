@@ -277,6 +277,7 @@ def test_without_a_leader_close_leaves_the_session_to_expire():
     rig = idle()
     rig.submit(2)
     rig.seconds_to_search()
+    rig.names("p1", "", 3)
     rig.run_pass(rig.session.close)
     assert (rig.calls(), rig.outcomes()) == ([], [(2, UNKNOWN)])
 
@@ -285,6 +286,7 @@ def test_an_idle_session_that_is_one_too_many_is_closed_when_a_leader_is_known_a
     rig = idle()
     rig.decline(rig.submit(2, timeout=0.125))
     rig.after(0.125)
+    rig.names("p1", "", 3)
     rig.run_pass(*(partial(rig.engine.sessions.use, ttl) for ttl in range(1, 10)))
     assert rig.calls() == rig.lead("p2") == []
     assert actions_in(rig.after(1.0)) == [CloseSession(SESSION)]

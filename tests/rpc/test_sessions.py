@@ -6,9 +6,10 @@ from itertools import count
 import pytest
 
 from redpaxos.errors import NotDoneError
-from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results
+from redpaxos.paxos.messages.wire import Call, CallDeclined, LeaderInfo, Result, ResultKind, Results
 from redpaxos.paxos.values import CloseSession, OpenSession
 from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.leaders import leads
 from redpaxos.rpc.sessions import PendingOperation
 from tests.rpc.rig import SEARCH, Rig
 
@@ -146,3 +147,47 @@ def test_the_first_operation_after_a_pause_is_done_once_though_messages_are_lost
         rig.serve()
     assert reply.take() == b"after"
     assert rig.executed == [b"before", b"after"]
+
+
+def targets_of(rig, action):
+    """Return the nodes to which the client has sent this kind of action since the last call."""
+    return [node for node, message in rig.sent() if isinstance(message, Call) and type(message.actions[0]) is action]
+
+
+def test_sessions_and_searches_follow_the_later_of_two_claims_that_arrive_together(rig):
+    rig.submit()
+    search = rig.start(rig.engine.leaders.search(leads, rig.now + 1))
+    rig.run_pass(*(rig.delivery(node, [LeaderInfo(node, 1)]) for node in ("n1", "n2")))
+    assert targets_of(rig, OpenSession) == ["n1", "n2"]
+    assert search.take() == rig.engine.leaders.leader == ("n2", 1)
+
+
+def test_a_late_claim_of_a_deposed_leader_does_not_divert_the_close(rig):
+    rig.submit()
+    rig.serve()
+    rig.names("n2", "n2")
+    rig.names("n3", "n1")
+    rig.run_pass(rig.engine.close)
+    assert targets_of(rig, CloseSession) == ["n1", "n2"]
+
+
+def test_a_session_is_closed_on_a_leader_that_is_suspected_for_being_slow(rig):
+    rig.submit()
+    rig.serve()
+    rig.submit(timeout=2.0)
+    rig.wait(3.0)
+    assert rig.engine.leaders.leader is None
+    rig.run_pass(rig.engine.close)
+    assert targets_of(rig, CloseSession) == ["n1"]
+
+
+@pytest.mark.parametrize("opener", ["n1", "n2"], ids=["a suspected leader", "its unannounced successor"])
+def test_a_surplus_session_is_closed_on_the_node_that_opened_it(rig, opener):
+    rig.submit()
+    rig.names("n2", "n1")
+    rig.names("n1", "n1")
+    *_, (_, call) = rig.sent()
+    rig.wait(2.0)
+    opened = [Result(session, call.actions[0].nonce, ResultKind.OPENED, (b"",)) for session in (1, 2)]
+    rig.receive(opener, Results(tuple(opened)))
+    assert (opener, (CloseSession(2),)) in [(node, getattr(message, "actions", ())) for node, message in rig.sent()]

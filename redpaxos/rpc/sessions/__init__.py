@@ -11,7 +11,7 @@ resending   when to resend an operation
 keep_alive  when to send a keep-alive, and when to suspect that the session has expired
 deadlines   when an operation times out
 ephemeral   notifies the program that its ephemeral keys are lost
-closing     waits for the cluster to confirm that a closed client's sessions have ended
+closing     closes sessions, and waits for the cluster to confirm that a closed client's have ended
 
 The *backlog* holds the unfinished operations. A *keep-alive* is an empty operation that renews the session.
 """

@@ -1,4 +1,4 @@
-"""Confirm that the sessions of a closed client have ended, which releases its locks and ephemeral keys.
+"""Close sessions, and confirm that those of a closed client have ended, which releases its locks and ephemeral keys.
 
 CloseSession has no response. The client therefore sends a keep-alive with it. Once the close is committed, a leader of
 any release responds to that keep-alive with EXPIRED. This module uses timers, because the loop of a closed client runs
@@ -22,6 +22,13 @@ _FIRST_PAUSE_SECONDS = 0.004
 """Roughly the commit latency. The pause doubles until it reaches SEARCH_SECONDS."""
 
 log = logging.getLogger("redpaxos")
+
+
+def request_close(connection: Connection, leaders: LeaderFinder, session: int, *, opened_by: str = "") -> None:
+    """Ask each proposer that may lead to close a session, once. If the request is lost, the session expires."""
+    for proposer in leaders.possible_leaders(opened_by):
+        call = Call((CloseSession(session),), next(connection.numbers), proposer.incarnation)
+        connection.send(proposer.node, LOG, call)
 
 
 class CloseConfirmation:

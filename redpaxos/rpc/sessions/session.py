@@ -25,11 +25,12 @@ from redpaxos.paxos.messages.reads import RESTORING
 from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results
 from redpaxos.paxos.replica.sessions import TOO_MANY_KEPT_RESULTS
 from redpaxos.paxos.settings import CallSettings
-from redpaxos.paxos.values import MAX_OPERATION_COUNT, CloseSession, OpenSession, Operations
+from redpaxos.paxos.values import MAX_OPERATION_COUNT, OpenSession, Operations
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, leads
 from redpaxos.rpc.restores import RestoringError, rejection
 from redpaxos.rpc.sessions.backlog import PendingOperation, SessionBacklog
+from redpaxos.rpc.sessions.closing import request_close
 from redpaxos.rpc.sessions.deadlines import DeadlineTimer
 from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
 from redpaxos.rpc.sessions.keep_alive import KeepAliveTimer
@@ -86,6 +87,7 @@ class ClientSession:
         self._deadlines = DeadlineTimer(self._loop, self._backlog, self._give_up)
         self._is_flush_due = False
 
+        # Where the operations in flight were sent: the finder's last claim, or None after an attempt there has failed.
         self._leader = sessions.leaders.leader
         self._is_searching = False
         self._pause_seconds = 0.0  # How long to wait before the next search for a leader.
@@ -169,8 +171,8 @@ class ClientSession:
         number = self.number
         self.number = 0
         self._nonce = 0
-        if number and self._leader is not None:
-            self._send(self._leader, (CloseSession(number),), next(self._connection.numbers))
+        if number:
+            request_close(self._connection, self._sessions.leaders, number)
 
     # ---- sending -----------------------------------------------------------------------------------------------------
 
@@ -250,9 +252,7 @@ class ClientSession:
         if is_answer_due and self._resending.timer is None:
             self._resending.start()
 
-    def _send(
-        self, leader: ProposerId, actions: tuple[OpenSession | Operations | CloseSession, ...], attempt: int
-    ) -> None:
+    def _send(self, leader: ProposerId, actions: tuple[OpenSession | Operations, ...], attempt: int) -> None:
         """Send one Call. If it was definitely not sent, close its attempt."""
         if not self._connection.send(leader.node, LOG, Call(actions, attempt, leader.incarnation)):
             self._close_attempt(attempt, leader.node)

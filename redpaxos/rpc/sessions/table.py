@@ -7,14 +7,13 @@ A session is *idle* while it has no operations, and the cluster holds nothing fo
 
 from operator import attrgetter
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.wire import Call, CallDeclined, ResultKind, Results, WireMessage
+from redpaxos.paxos.messages.wire import CallDeclined, ResultKind, Results, WireMessage
 from redpaxos.paxos.settings import CallSettings
-from redpaxos.paxos.values import CloseSession
 from redpaxos.rpc.connection import RESULTS, Connection
 from redpaxos.rpc.leaders import LeaderFinder, ProposerId
 from redpaxos.rpc.loop import Timer, cancel_timer
 from redpaxos.rpc.sessions.backlog import PendingOperation
+from redpaxos.rpc.sessions.closing import request_close
 from redpaxos.rpc.sessions.ephemeral import EphemeralKeys
 from redpaxos.rpc.sessions.session import ClientSession
 from redpaxos.rpc.window import Window
@@ -93,23 +92,19 @@ class ClientSessions:
                     session.handle_results(message)
             for result in message.results:
                 if result.kind is _OPENED:
-                    self._close_surplus(result.session)
+                    self._close_surplus(result.session, source)
         elif isinstance(message, CallDeclined):
             # A rejection identifies only the attempt, not the session.
             for session in self._by_ttl.values():
                 session.handle_declined(source, message)
 
-    def _close_surplus(self, number: int) -> None:
+    def _close_surplus(self, number: int, opened_by: str) -> None:
         """Close a session that the cluster has just opened, unless the client uses it.
 
         Each retry of OpenSession opens another session, and the client uses only the first.
-        If no leader is known, the surplus session is left to expire.
         """
-        leader = self.leaders.leader
-        if leader is None or any(session.number == number for session in self._by_ttl.values()):
-            return
-        call = Call((CloseSession(number),), next(self.connection.numbers), leader.incarnation)
-        self.connection.send(leader.node, LOG, call)
+        if all(session.number != number for session in self._by_ttl.values()):
+            request_close(self.connection, self.leaders, number, opened_by=opened_by)
 
     def _follow(self, leader: ProposerId) -> None:
         """Notify every session of the current leader."""
