@@ -99,10 +99,10 @@ def test_status_advises_the_near_node_until_it_leads(redis_server, tmp_path):
         cluster.client() as client,
     ):
         proxy.slow_down(0.01, 0.01)
-        cluster.configure(election_timeout_seconds=10)  # Only the test may change the leader.
         cluster.start("n2")
         cluster.url = proxy.url
         cluster.start("n1", "n3")
+        cluster.await_settled()
         cluster.settle(client)
         cluster.leader(client)
         eventually(lambda: client.transfer_lead("n1"))

@@ -11,8 +11,6 @@ from redpaxos.errors import HistoryLostError, NotDoneError, OutcomeUnknownError,
 from redpaxos.kv import Condition, Delete, Found, Get, Put, Subject, Written
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.settings import CallSettings
-from redpaxos.rpc.sessions.resending import ResendTimer
 from tests.helpers.cluster import eventually
 from tests.helpers.group import MEMBERS, Group
 from tests.helpers.histories import Chronicle
@@ -31,15 +29,6 @@ def group(stopped_group: Group) -> Group:
     """Return a group that runs."""
     stopped_group.start()
     return stopped_group
-
-
-@pytest.fixture
-def late_resends(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Let clients wait for a slow leader. A repeated request opens a second session, which may be left to expire."""
-    settings = CallSettings(first_resend_seconds=2.0, last_resend_seconds=2.0)
-    monkeypatch.setattr(
-        "redpaxos.rpc.sessions.session.ResendTimer", lambda loop, _, on_due: ResendTimer(loop, settings, on_due)
-    )
 
 
 def test_threads_share_one_session_and_each_gets_its_own_result(group: Group) -> None:
@@ -183,7 +172,6 @@ def test_a_callback_may_submit_the_next_operation(group: Group) -> None:
     assert done.wait(20.0)
 
 
-@pytest.mark.usefixtures("late_resends")
 def test_a_closed_client_leaves_no_session_behind(group: Group) -> None:
     group.kv.put("a", b"1")
 
@@ -216,7 +204,6 @@ def test_close_ends_open_operations_and_later_ones_fail(stopped_group: Group) ->
 
 
 @pytest.mark.slow
-@pytest.mark.usefixtures("late_resends")
 def test_threads_and_sessions_stay_few_for_any_number_of_ttls(group: Group, watch_threads) -> None:
     def count_sessions() -> int:
         return max(report["sessions"] for report in group.client.status() if "sessions" in report)

@@ -115,11 +115,15 @@ class _Reachable:
 
 
 class ThreadGateway(_Reachable):
-    """A gateway in this process. `connect` returns its client, and the options are those of GatewayOptions."""
+    """A gateway in this process. `connect` returns its client, and the options are those of GatewayOptions.
+
+    Its deadline is long. A test of the default deadlines passes `deadline_seconds=None`.
+    """
 
     def __init__(self, connect, **options):
         super().__init__()
-        self.port = Gateway(GatewayOptions(**{"listen": "127.0.0.1:0", "redis_server_path": find_server()} | options))
+        defaults = {"listen": "127.0.0.1:0", "redis_server_path": find_server(), "deadline_seconds": DEADLINE_SECONDS}
+        self.port = Gateway(GatewayOptions(**defaults | options))
         self._up = Future()
         run = partial(run_on_new_loop, self._run(connect), has_tls=bool(options.get("tls_cert_file")))
         self._thread = threading.Thread(target=run, daemon=True)

@@ -72,7 +72,7 @@ def slow(monkeypatch):
 @pytest.fixture
 def gateway(slow, start_gateway, python):
     """A gateway for this test alone, because the test advances its clock."""
-    return start_gateway()
+    return start_gateway(deadline_seconds=None)
 
 
 def connect(gateway, name="", version=""):

@@ -12,9 +12,10 @@ from tests.helpers.needs import NODE_PATH
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.needs("redis-semaphore")]
 
 
-def test_a_mutex_stays_held_while_its_client_takes_1000_locks_concurrently(gateway, python):
+def test_a_mutex_stays_held_while_its_client_takes_1000_locks_concurrently(start_gateway, python):
     """It runs for longer than the mutex's TTL."""
     first_slot = python.end_slot()
+    gateway = start_gateway(deadline_seconds=None)
     command = ["node", Path(__file__).with_name("burst.js"), str(gateway.number)]
     result = json.loads(subprocess.check_output(command, env=os.environ | {"NODE_PATH": NODE_PATH}, timeout=120))
     lock_count = 1000 * result.pop("bursts")

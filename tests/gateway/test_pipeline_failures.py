@@ -122,7 +122,6 @@ def test_a_lock_inside_multi_aborts_the_transaction_and_says_why(gateway):
 
 def test_no_write_of_a_pipeline_beyond_the_read_ahead_runs_without_its_lock(gateway, python, holder, monkeypatch):
     monkeypatch.setattr(backlog, "_PAUSE_SECONDS", 30)
-    monkeypatch.setattr(limits, "ANSWER_SECONDS", 30)
     replies = ask(gateway.raw(), "LOCK job waiter 600000 50", *[("SET", "n", bytes(50_000))] * 20)
     assert codes(replies) == codes([NIL]) + [TRYAGAIN] * 20
 

@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.server, pytest.mark.slow]
 def test_an_error_names_the_restore_and_a_retry_succeeds_after_it(command):
     with LocalCluster(transport="memory") as cluster, cluster.connect() as restorer:
         restorer.kv.call(Restore("backup", 0), 30)
-        with ThreadGateway(cluster.connect) as gateway:
+        with ThreadGateway(cluster.connect, deadline_seconds=None) as gateway:
             client = gateway.redis()
             with pytest.raises(redis.ResponseError, match="a backup is being restored"):
                 client.execute_command(*command.split())

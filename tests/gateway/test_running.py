@@ -38,7 +38,7 @@ def test_without_the_cluster_a_write_is_unknown_a_read_not_done_and_the_connecti
 ):
     """Both commands and the probe wait for their timeouts."""
     own = cluster.connect()
-    gateway = start_gateway(lambda: own, http="127.0.0.1:0")
+    gateway = start_gateway(lambda: own, http="127.0.0.1:0", deadline_seconds=None)
     writer, reader = gateway.raw(), gateway.raw()
     assert writer("INCR", "cut") == b":1\r\n"
     assert fetch(gateway, "/ready") == (200, "ok\n")
@@ -205,6 +205,6 @@ def test_a_cluster_that_is_not_finalized_at_release_5_is_reported(redis_server, 
         for node in ("n2", "n3"):
             cluster.start(node, roles="acceptor,learner")
         client.kv.put("up", "", timeout=60)
-        with ThreadGateway(cluster.client) as gateway:
+        with ThreadGateway(cluster.client, deadline_seconds=None) as gateway:
             refusal = b"-ERR the gateway requires redpaxos 0.5, but the cluster version is 0.4: upgrade all nodes"
             eventually(lambda: gateway.raw()("SET", "a", 1).startswith(refusal))

@@ -220,7 +220,6 @@ def test_a_script_that_catches_a_refusal_changes_nothing(gateway, python, protoc
 def test_a_script_that_runs_out_of_memory_changes_nothing(gateway, python, monkeypatch):
     """It fills the memory of the embedded Redis."""
     monkeypatch.setattr(limits, "SCRIPT_SECONDS", 60)
-    monkeypatch.setattr(limits, "ANSWER_SECONDS", 60)
     script = "redis.call('set', KEYS[1], 1) local s = 'x' for i = 1, 10 do s = s..s..s..s..s..s..s..s end"
     reply = gateway.raw()("EVAL", script, 1, "job")
     assert reply.startswith(b"-ERR")

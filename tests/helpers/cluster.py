@@ -2,6 +2,9 @@
 
 A cluster has one of two layouts. With NODES, each member is a `redpaxos node run` with all roles. With ACTORS, each
 process is a `redpaxos actor run`: the members are acceptors, p1 and p2 are proposers, and l1 is a learner.
+
+A new cluster's first leader is often deposed within milliseconds. The cluster is *settled* once every acceptor may
+vote, and every replica follows the same leader.
 """
 
 import os
@@ -11,7 +14,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Callable, Iterable, Sequence, Sized
+from collections.abc import Callable, Collection, Iterable, Sequence, Sized
 from functools import partial
 from pathlib import Path
 from typing import Protocol
@@ -26,7 +29,8 @@ from tests.helpers.forks import Fork
 from tests.helpers.releases import Release
 from tests.helpers.servers import RedisServer, freeze
 
-DEADLINE_SECONDS = 20.0
+DEADLINE_SECONDS = 60.0
+"""Only a failing test waits this long."""
 MEMBERS = ("n1", "n2", "n3")
 NODES = "nodes"
 ACTORS = "actors"
@@ -123,11 +127,14 @@ class Cluster:
         roles: str = "",
         options: Sequence[str] = (),
         release: Release | None = None,
+        settles: bool = True,
     ) -> None:
         """Start these nodes, or the whole layout, with the code of this release or of an earlier one.
 
-        `roles` replaces those of the layout. For an actor, it is one role or `MODULE:CLASS`.
+        `roles` replaces those of the layout. For an actor, it is one role or `MODULE:CLASS`. The first start of the
+        whole layout waits until the cluster is settled, unless `settles` is false.
         """
+        is_new = not nodes and not any(self.data_directory(node).exists() for node in self.roles)
         for node in nodes or self.roles:
             own_roles = roles or self.roles.get(node, _ALL_ROLES)
             if self.layout == ACTORS:
@@ -145,6 +152,13 @@ class Cluster:
             start = partial(Fork, command) if self._forks and not prefix else partial(start_child, program)
             with self.log(node).open("ab") as log:
                 self._processes[node] = start(log.fileno())
+        if settles and is_new and len(self.proposers) > 1:
+            self.await_settled()
+
+    def await_settled(self) -> None:
+        """Wait until the running nodes are settled. Unlike settle(), this writes nothing to the log."""
+        with redpaxos.connect(self.server.unix_url, cluster=self.name) as client:
+            eventually(lambda: is_settled(client.status(timeout=0.3), self._processes))
 
     def configure(self, **settings: float) -> None:
         """Give these settings to the nodes that are started from now on."""
@@ -254,6 +268,21 @@ class Cluster:
         for node in names:
             eventually(lambda node=node: client.end_revision(node=node) >= end)
         return [list(client.log(node=node)) for node in names]
+
+
+def is_settled(reports, names: Collection[str]) -> bool:
+    """Return whether these reports show a settled cluster with all the named nodes."""
+    leaders = {report["leader"] for report in reports if "leader" in report}
+    are_all_running = {report["node"] for report in reports} >= set(names)
+    # The first releases have no cluster id.
+    have_all_joined = all(report.get("admitted", True) and report.get("cluster_id", True) for report in reports)
+    return are_all_running and have_all_joined and len(leaders) == 1 and all(leaders)
+
+
+def settle(nodes) -> None:
+    """Wait until these nodes of this process are settled."""
+    names = [node.config.name for node in nodes]
+    eventually(lambda: is_settled([report for node in nodes for report in node.reports(DEADLINE_SECONDS)], names))
 
 
 def eventually(act: Callable[[], object], deadline_seconds: float = DEADLINE_SECONDS) -> float:

@@ -16,7 +16,7 @@ from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.replica.machine_use import MachineUse
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
-from tests.helpers.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.cluster import DEADLINE_SECONDS, eventually, settle
 from tests.helpers.lottery import Lottery
 from tests.helpers.machines import Sum
 
@@ -55,7 +55,7 @@ class Site:
         self.start("n1", priority=2)
         # Until a machine is first used, these two could win an election, and would reject a command or a restore.
         self.start("n2", "n3", machines=(), priority=0)
-        eventually(lambda: self.client.transfer_lead("n1"))
+        settle(self.nodes.values())
 
     def health(self):
         return Health([report for node in self.nodes.values() for report in node.reports(2)])
@@ -109,7 +109,8 @@ def test_a_majority_without_the_machine_keeps_voting_and_catches_up_once_it_has_
 def test_a_leader_that_restarts_without_the_machine_of_its_snapshot_loses_nothing(make_site):
     site = make_site()
     site.start(*MEMBERS)
-    eventually(lambda: site.client.transfer_lead("n1"))
+    settle(site.nodes.values())
+    site.client.transfer_lead("n1")
     while not all(report.deleted_slots for report in site.health().reports):
         site.add_large()
     site.start("n1", machines=(), priority=9)

@@ -15,7 +15,7 @@ from redpaxos.node import Node, NodeConfig
 from redpaxos.paxos.releases import RAISED_RELEASE
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
-from tests.helpers.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually
+from tests.helpers.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually, settle
 from tests.helpers.machines import Sum, make_storage
 from tests.helpers.releases import EARLIER, OldClientError
 
@@ -61,12 +61,9 @@ def test_a_node_that_alone_raises_stops_in_an_idle_cluster_and_the_caller_gets_t
     try:
         with Client(MemoryTransport(hub), "test") as client:
             await_finalization(client)
-
-            def let_n1_lead():
-                client.transfer_lead("n1")
-                assert {one["leader"] for one in client.status() if "leader" in one} == {"n1"}
-
-            eventually(let_n1_lead)
+            settle(nodes.values())
+            client.transfer_lead("n1")
+            eventually(lambda: {one["leader"] for one in client.status() if "leader" in one} == {"n1"})
             assert client.machine("sum").call(b"5", timeout=DEADLINE_SECONDS) == b"5"
             with pytest.raises(NodeFailedError, match="state differs"):
                 nodes[broken_node].wait(DEADLINE_SECONDS)

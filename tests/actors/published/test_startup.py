@@ -198,6 +198,7 @@ def test_a_proposal_without_an_id_that_was_chosen_during_the_wait_is_not_kept():
     assert (report["queued_proposals"], report["waiting"]) == (0, 0)
 
 
+@pytest.mark.parametrize("redpaxos_settings", [{"request_timeout_seconds": 60}])
 @pytest.mark.parametrize("proposer_count", [1, 2])
 def test_new_actors_choose_their_first_proposals_in_order(redpaxos_network, proposer_count):
     network = redpaxos_network

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.helpers.cluster import MEMBERS, Cluster, eventually
+from tests.helpers.cluster import MEMBERS, Cluster
 from tests.helpers.releases import Release
 from tests.helpers.servers import RedisServer
 from tests.helpers.stores import unpack
@@ -45,7 +45,8 @@ def test_nodes_and_clients_of_both_releases_form_one_cluster(
             if turn == 2:
                 assert cluster.terminate("n2") == 0
                 cluster.start("n2")
-            eventually(lambda leader=leader: client.transfer_lead(leader, timeout=20))
+            cluster.await_settled()
+            client.transfer_lead(leader, timeout=20)
             written = client.kv.put("new", leader, timeout=20).revision
             name = f"old-{turn}"
             with releases[1].client(cluster) as old:

@@ -77,7 +77,8 @@ def test_each_call_counts_once_and_a_new_member_with_other_code_runs_no_old_call
         finally:
             stop.set()
         noted = ["first", *(name for caller in callers for name in caller.result())]
-        eventually(lambda: client.transfer_lead(leader, timeout=20))
+        cluster.await_settled()
+        client.transfer_lead(leader, timeout=20)
         assert ledger.all() == dict.fromkeys(noted, 1)
         assert ledger.note("last") == -len(noted) - 1
         assert "received the state before slot" in cluster.log(leader).read_text()

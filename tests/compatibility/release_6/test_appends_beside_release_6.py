@@ -60,7 +60,6 @@ def test_no_new_field_takes_effect_whichever_node_leads_nor_once_the_upgrade_is_
 ):
     old = releases[FORMER]
     with Cluster(redis_server, tmp_path, name="mixed-appends") as cluster, cluster.client() as client:
-        cluster.configure(election_timeout_seconds=5)  # Only the test may change the leader.
         cluster.start(release=old)
         await_release(cluster, client, FORMER)
         client.propose("first", timeout=20)

@@ -16,4 +16,6 @@ def restart(cluster, client, node, release=None):
 
 
 def lead(cluster, client, node):
-    eventually(lambda: client.transfer_lead(node) or cluster.leader(client) == node)
+    cluster.await_settled()
+    eventually(lambda: client.transfer_lead(node))
+    eventually(lambda: cluster.leader(client) == node)

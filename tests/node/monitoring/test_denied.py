@@ -53,7 +53,7 @@ def await_recovery(cluster):
 )
 def test_nodes_that_are_all_rejected_are_not_up_until_the_acl_is_corrected(cluster, bad_acl, why):
     set_acl(cluster.server, **bad_acl)
-    cluster.start(options=HTTP)
+    cluster.start(options=HTTP, settles=False)
     for node in MEMBERS:
         await_not_ready(cluster, node, why)
         await_log(cluster, node, why)

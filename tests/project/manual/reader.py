@@ -27,6 +27,7 @@ from redpaxos.paxos.published.parsing import Proposal, parse_request
 from redpaxos.paxos.values import Command
 from redpaxos.simulation.linearizability.history import read_history
 from redpaxos.transport.open import open_transport
+from tests.helpers.cluster import is_settled
 from tests.helpers.histories import DECREE, LOG, Chronicle, label_of
 from tests.helpers.servers import RedisServer, free_port
 from tests.project.manual.pages import Block
@@ -221,6 +222,7 @@ class Reader:
             while (
                 not Health(reports := client.status(timeout=0.2)).healthy
                 or len({report["node"] for report in reports}) < node_count
+                or not is_settled(reports, ())
             ):
                 assert time.monotonic() < deadline, reports
 
