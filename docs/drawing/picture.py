@@ -24,7 +24,11 @@ def main() -> None:
     """Run the demo, and draw it."""
     environment = os.environ | {"FORCE_COLOR": "1", "TERM": "xterm-256color", "COLUMNS": str(_COLUMNS)}
     demo = subprocess.run(
-        [sys.executable, "-m", "redpaxos", "demo"], env=environment, capture_output=True, text=True, check=True
+        [sys.executable, "-m", "redpaxos", "demo", "--actors"],
+        env=environment,
+        capture_output=True,
+        text=True,
+        check=True,
     )
     PICTURE.write_text(draw(demo.stdout), encoding="utf-8")
 
@@ -35,7 +39,7 @@ def draw(printed: str) -> str:
     console = Console(record=True, width=_COLUMNS, file=StringIO(), force_terminal=True, highlight=False)
     console.print(Text.from_ansi(shown))
     template = re.sub(r"@font-face \{\{.*?\}\}", "", CONSOLE_SVG_FORMAT, flags=re.DOTALL)
-    return console.export_svg(title="redpaxos demo", theme=MONOKAI, code_format=template, unique_id="demo")
+    return console.export_svg(title="redpaxos demo --actors", theme=MONOKAI, code_format=template, unique_id="demo")
 
 
 if __name__ == "__main__":

@@ -1,6 +1,7 @@
 """The whole demo: it completes on both stages, and fails if a check fails."""
 
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -61,6 +62,29 @@ def test_the_demo_completes_and_leaves_no_files(options: Sequence[str], tmp_path
     assert list(temporary.iterdir()) == []
 
 
+@pytest.mark.parametrize("options", [(), ("--in-process",)], ids=["processes", "in one process"])
+@pytest.mark.slow
+def test_the_demo_of_actors_shows_what_the_learners_actor_receives(options, tmp_path):
+    command = [sys.executable, "-m", "redpaxos", "demo", "--actors", *options]
+    environment = os.environ | {"TMPDIR": str(tmp_path)}
+    finished = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=240, check=False)
+    assert finished.returncode == 0, finished.stdout + finished.stderr
+    assert re.findall(r"its actor receives revision (\d)", finished.stdout) == list("12345")
+    assert re.findall(r"(\w)\d +(?:kill -9|stopped)", finished.stdout) == ["p", "a"]
+    assert finished.stdout.count("5 entries") == 3
+    assert "redpaxos actor run --help" in finished.stdout
+    assert list(tmp_path.iterdir()) == []
+
+
+@pytest.mark.slow
+def test_an_actor_that_receives_an_entry_twice_fails_the_demo(redpaxos, monkeypatch):
+    printed = in_process.InProcessActorStage.printed
+    monkeypatch.setattr(in_process.InProcessActorStage, "printed", lambda stage, node: 2 * printed(stage, node))
+    result = redpaxos("demo", "--actors", "--in-process")
+    assert result.exit_code == 1
+    assert "which is not the log" in result.stderr
+
+
 @pytest.mark.slow
 def test_the_demo_exits_when_its_pipe_is_closed(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "redpaxos", "demo", "--in-process"]
@@ -87,7 +111,8 @@ def test_a_demo_whose_terminal_is_closed_leaves_no_files(tmp_path: Path) -> None
 
 @pytest.mark.slow
 @pytest.mark.needs("redis-cli")
-def test_the_kept_demo_prints_a_working_lock_command_and_its_gateway_stops_with_it(tmp_path: Path) -> None:
+@pytest.mark.parametrize("options", [(), ("--actors",)], ids=["nodes", "actors"])
+def test_the_kept_demo_prints_a_working_lock_command_and_its_gateway_stops_with_it(tmp_path, options):
     """It runs the whole demo."""
     command = [sys.executable, "-m", "redpaxos", "demo", "--keep"]
     environment = os.environ | {"TMPDIR": str(tmp_path)}

@@ -4,10 +4,15 @@ from importlib.metadata import version
 
 import fakeredis
 
-from redpaxos.cli.demo.stage import CLUSTER, NODES, Stage
+from redpaxos.actors.textbook.cleanup import stopping_new_actors
+from redpaxos.cli.demo.application import Application
+from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, CLUSTER, LEARNER, NODES, Stage
 from redpaxos.errors import NodeFailedError
 from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.textbook import Acceptor, Member, Proposer, redis_network
 from redpaxos.transport.open import open_transport
+
+_STOPPED = "stopped without telling the others (a single process has no kill -9)"
 
 
 class InProcessStage(Stage):
@@ -38,7 +43,7 @@ class InProcessStage(Stage):
         one process.
         """
         self._nodes.pop(node).stop()
-        return "stopped without telling the others (a single process has no kill -9)"
+        return _STOPPED
 
     def failure(self, node: str) -> str:
         """Return why the node has stopped, or an empty string if it is running."""
@@ -47,3 +52,43 @@ class InProcessStage(Stage):
         except NodeFailedError as error:
             return str(error)
         return "it has stopped" if has_stopped else ""
+
+
+class InProcessActorStage(InProcessStage):
+    """Six actors over fakeredis, as in a test."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self._actors: dict[str, Member] = {}
+        self._lines: list[str] = []
+
+    def open(self) -> list[str]:
+        """Create the server, and the actors' network on it."""
+        descriptions = super().open()
+        self._network = redis_network(self.redis, cluster=CLUSTER)
+        self.enter_context(stopping_new_actors())
+        return descriptions
+
+    def start(self, node: str) -> str:
+        """Start an actor."""
+        kinds: dict[str, type[Member]] = {"acceptor": Acceptor, "proposer": Proposer, "learner": Application}
+        options = {"print_line": self._lines.append} if node == LEARNER else {}
+        if node in self._actors:
+            self._network.reconnect(node)
+        kind = kinds[ACTORS[node]]
+        self._actors[node] = kind.start(self._network, node, ACCEPTORS, data_dir=self._directory / node, **options)
+        return "a thread of this process"
+
+    def kill(self, node: str) -> str:
+        """Stop an actor. It is cut off first, so that it cannot hand over the lead."""
+        self._network.cut_off(node)
+        self._actors[node].stop()
+        return _STOPPED
+
+    def failure(self, node: str) -> str:
+        """Return an empty string if the actor is running. One that fails logs the reason itself."""
+        return "" if self._actors[node].is_alive() else "it has stopped"
+
+    def printed(self, node: str) -> list[str]:
+        """Return the lines of the learner's actor."""
+        return list(self._lines)

@@ -1,4 +1,4 @@
-"""A cluster of real processes: two servers and one process for each node, as in production."""
+"""A cluster of real processes: Redis, and one process for each node or actor, as in production."""
 
 import json
 import os
@@ -9,13 +9,16 @@ import sys
 from pathlib import Path
 
 from redpaxos.cli.demo.redis_server import EmbeddedServer, end_child, start_child
-from redpaxos.cli.demo.stage import CLUSTER, NODES, Stage
+from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, CLUSTER, LEARNER, NODES, Stage
 
 _STOP_SECONDS = 2.0
 
 
 class ProcessStage(Stage):
     """Two servers and three nodes that are children of this process, and die with it."""
+
+    _members = NODES
+    _server_count = 2
 
     def __init__(self) -> None:
         super().__init__()
@@ -25,14 +28,14 @@ class ProcessStage(Stage):
 
     def open(self) -> list[str]:
         """Start the servers, and write their addresses to the configuration file for nodes and users."""
-        self._servers = [self.enter_context(EmbeddedServer()) for _ in range(2)]
+        self._servers = [self.enter_context(EmbeddedServer()) for _ in range(self._server_count)]
         # The nodes stop first, because they need the servers for an orderly stop.
         self.callback(self._stop_nodes)
         self.servers = [server.url for server in self._servers]
         # The demo's own client uses the last server, which outlives kill_server().
         self.redis = self.enter_context(self._servers[-1].client())
         urls = json.dumps(self.servers, ensure_ascii=False)
-        self._config.write_text(f'cluster = "{CLUSTER}"\nmembers = {json.dumps(NODES)}\nredis = {urls}\n')
+        self._config.write_text(f'cluster = "{CLUSTER}"\nmembers = {json.dumps(self._members)}\nredis = {urls}\n')
         about = self.redis.info("server")
         version = (
             f"Valkey {about['valkey_version']}" if "valkey_version" in about else f"Redis {about['redis_version']}"
@@ -45,11 +48,14 @@ class ProcessStage(Stage):
         return f"kill -9 {self._servers[0].pid}"
 
     def start(self, node: str) -> str:
-        """Start `redpaxos node run` as a process."""
-        arguments = ["node", "run", node, "--data-dir", str(self._directory / node)]
+        """Start a node as a process."""
+        arguments = [*self._command(node), node, "--data-dir", str(self._directory / node)]
         with self._log(node).open("ab") as log:
             self._nodes[node] = self._start_redpaxos(arguments, output=log.fileno(), errors=log.fileno())
         return f"process {self._nodes[node].pid}"
+
+    def _command(self, node: str) -> list[str]:
+        return ["node", "run"]
 
     def kill(self, node: str) -> str:
         """Kill a node as the kernel does when memory runs out: the process cannot react."""
@@ -117,3 +123,17 @@ class ProcessStage(Stage):
     def _last_line(self, name: str) -> str:
         lines = self._log(name).read_text(errors="replace").strip().splitlines()
         return lines[-1] if lines else "no output"
+
+
+class ActorProcessStage(ProcessStage):
+    """One server, and a `redpaxos actor run` for each of six actors."""
+
+    _members = ACCEPTORS
+    _server_count = 1
+
+    def _command(self, node: str) -> list[str]:
+        return ["actor", "run", "redpaxos.cli.demo.application:Application" if node == LEARNER else ACTORS[node]]
+
+    def printed(self, node: str) -> list[str]:
+        """Return the complete lines of the process's output."""
+        return self._log(node).read_text(errors="replace").split("\n")[:-1]

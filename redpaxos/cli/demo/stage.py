@@ -15,6 +15,13 @@ if TYPE_CHECKING:
 
 CLUSTER = "demo"
 NODES = ("n1", "n2", "n3")
+# The cluster of `--actors`. ACTORS has the role of each name, and REPLICAS are those that keep the log.
+ACCEPTORS = ("a1", "a2", "a3")
+LEARNER = "l1"
+REPLICAS = ("p1", "p2", LEARNER)
+ACTORS = dict.fromkeys(ACCEPTORS, "acceptor") | {"p1": "proposer", "p2": "proposer", LEARNER: "learner"}
+RECEIVED = "received "
+"""Begins each line that the actor behind the learner prints."""
 
 
 class DemoError(RedpaxosError):
@@ -22,7 +29,7 @@ class DemoError(RedpaxosError):
 
 
 class Stage(ExitStack, ABC):
-    """Redis servers and three nodes. Exiting the `with` block stops everything and removes all files."""
+    """Redis, and three nodes or six actors. Exiting the `with` block stops everything and removes all files."""
 
     # open() sets these two.
     servers: "Servers"  # What the nodes connect to.
@@ -47,6 +54,10 @@ class Stage(ExitStack, ABC):
     @abstractmethod
     def failure(self, node: str) -> str:
         """Return why a node has stopped, or an empty string if it is running."""
+
+    def printed(self, node: str) -> list[str]:
+        """Return the complete lines that the application on this node has printed."""
+        return []
 
     def kill_server(self) -> str:
         """Kill one of several servers abruptly, and describe how. Return an empty string if there is only one."""

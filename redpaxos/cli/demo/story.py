@@ -31,8 +31,8 @@ _DEADLINE_SECONDS = 60.0
 _AGAIN_SECONDS = 2.0
 _POLL_SECONDS = 0.005
 _DECREE = "colour"
-_PROPOSE = f"redpaxos:{CLUSTER}:propose"
-_CHOSEN = f"redpaxos:{CLUSTER}:chosen"
+PROPOSE = f"redpaxos:{CLUSTER}:propose"
+CHOSEN = f"redpaxos:{CLUSTER}:chosen"
 _REJECTED = f"redpaxos:{CLUSTER}:rejected"
 
 Found = TypeVar("Found")
@@ -40,7 +40,11 @@ Message = dict[str, Any]
 
 
 class Story:
-    """One run of the demo. The caller closes the stage."""
+    """One run of the demo on three nodes. The caller closes the stage."""
+
+    _lead = "A live three-node cluster reaches consensus, loses its leader and recovers."
+    _first_chapter = "Start Redis and three nodes"
+    _holders = "on every node"
 
     def __init__(self, stage: Stage, narrator: Narrator) -> None:
         self._stage = stage
@@ -54,16 +58,23 @@ class Story:
     def play(self) -> None:
         """Run all chapters. Raises DemoError if a check fails."""
         began = time.monotonic()
-        self._narrator.title(
-            "redpaxos demo", "A live three-node cluster reaches consensus, loses its leader and recovers."
-        )
-        self._narrator.chapter("Start Redis and three nodes")
+        self._narrator.title("redpaxos demo", self._lead)
+        self._narrator.chapter(self._first_chapter)
         for server in self._stage.open():
             self._narrator.about("redis", f"{server}: pub/sub only, stores no data")
         self._client = self._stage.enter_context(Client(open_transport(self._stage.servers), CLUSTER))
         listener = self._stage.enter_context(closing(open_transport(self._stage.servers)))
-        listener.subscribe(_CHOSEN, lambda _, payload: self._announcements.append(json.loads(payload)))
+        listener.subscribe(CHOSEN, lambda _, payload: self._announcements.append(json.loads(payload)))
         listener.subscribe(_REJECTED, lambda _, payload: self._rejections.append(payload.decode(errors="replace")))
+        self._play_chapters()
+        took = time.monotonic() - began
+        self._narrator.verdict(
+            f"The same {len(self._proposed)} values in the same order {self._holders}, after {took:.1f} s."
+        )
+
+    # ---- chapters ----------------------------------------------------------------------------------------------------
+
+    def _play_chapters(self) -> None:
         self._start_nodes()
         winner = self._decide_colour()
         self._fill_log()
@@ -71,20 +82,17 @@ class Story:
         killed = self._lose_leader()
         self._bring_back(killed)
         self._compare(winner)
-        took = time.monotonic() - began
-        self._narrator.verdict(
-            f"The same {len(self._proposed)} values in the same order on every node, after {took:.1f} s."
-        )
-
-    # ---- chapters ----------------------------------------------------------------------------------------------------
 
     def _start_nodes(self) -> None:
         """Start the three nodes, and print which of them wins the election."""
         self._narrator.say("Each node plays the three Paxos roles of proposer, acceptor and learner:")
         for node in NODES:
             self._narrator.about(node, f"{self._stage.start(node)}, with its own storage")
+        self._announce_leader(NODES)
+
+    def _announce_leader(self, nodes: Sequence[str]) -> None:
         began = time.monotonic()
-        health = self._await_leader(among=NODES)
+        health = self._await_leader(among=nodes)
         ballot = ballot_text(health.ballot) if health.ballot is not None else "?"
         self._narrator.event(
             health.leader, f"is the leader: a majority promised ballot {ballot} ({time.monotonic() - began:.1f} s)"
@@ -93,13 +101,13 @@ class Story:
     def _decide_colour(self) -> Message:
         """Let two clients propose different values for one decree, and check that both get the value that won."""
         self._narrator.chapter("Two clients propose conflicting values")
-        self._narrator.say(f"Both publish to {_PROPOSE}, as any Redis client can:")
+        self._narrator.say(f"Both publish to {PROPOSE}, as any Redis client can:")
         proposed = {"alice": "blue", "bob": "red"}
         proposals = {person: [{"decree": _DECREE, "value": value}] for person, value in proposed.items()}
         announced = self._publish_until(
             proposals, lambda: [message for message in self._announcements if message.get("decree") == _DECREE]
         )
-        self._narrator.say(f"The cluster announces the chosen value on {_CHOSEN}:")
+        self._narrator.say(f"The cluster announces the chosen value on {CHOSEN}:")
         self._narrator.decided(announced[0])
         for person, value in proposed.items():
             answer = self._client.decide(_DECREE, value)
@@ -163,24 +171,29 @@ class Story:
         """Check that all nodes have the same log, byte by byte, and that the decree has kept its value."""
         self._narrator.chapter("Check that all nodes agree")
         self._narrator.say("The whole log, read from each node separately:")
-        logs = {node: list(map(as_stored, self._client.entries(node=node))) for node in NODES}
-        digests = {
-            node: sha256(b"\n".join(chosen_text(LOG, entry) for entry in entries)).hexdigest()
-            for node, entries in logs.items()
-        }
-        for node in NODES:
-            self._narrator.log_of(node, len(logs[node]), digests[node], agrees=digests[node] == digests[NODES[0]])
-        if len(set(digests.values())) != 1:
-            raise DemoError("the nodes' logs differ")
-        ids = [entry.id for entry in logs[NODES[0]]]
-        if sorted(ids) != sorted(self._proposed):
-            raise DemoError(f"the log has the ids {ids}, but the clients proposed {self._proposed}")
+        self._compare_logs(NODES)
         colour = self._client.decision(_DECREE)
         if colour.value != winner["value"]:
             raise DemoError(f"{_DECREE} has changed from {winner['value']!r} to {colour.value!r}")
         self._narrator.say(
-            f"Each of the {len(ids)} proposals is in the log exactly once, and {_DECREE} is still {colour.value}."
+            f"Each of the {len(self._proposed)} proposals is in the log exactly once, "
+            f"and {_DECREE} is still {colour.value}."
         )
+
+    def _compare_logs(self, nodes: Sequence[str]) -> None:
+        """Check that these nodes have the same log, with each proposal once."""
+        logs = {node: list(map(as_stored, self._client.entries(node=node))) for node in nodes}
+        digests = {
+            node: sha256(b"\n".join(chosen_text(LOG, entry) for entry in entries)).hexdigest()
+            for node, entries in logs.items()
+        }
+        for node in nodes:
+            self._narrator.log_of(node, len(logs[node]), digests[node], agrees=digests[node] == digests[nodes[0]])
+        if len(set(digests.values())) != 1:
+            raise DemoError("the nodes' logs differ")
+        ids = [entry.id for entry in logs[nodes[0]]]
+        if sorted(ids) != sorted(self._proposed):
+            raise DemoError(f"the log has the ids {ids}, but the clients proposed {self._proposed}")
 
     # ---- proposals ---------------------------------------------------------------------------------------------------
 
@@ -231,7 +244,7 @@ class Story:
         """Publish the proposals one after the other, as `redis-cli PUBLISH` does."""
         together.wait()
         for proposal in proposals:
-            self._stage.redis.publish(_PROPOSE, json.dumps(proposal))
+            self._stage.redis.publish(PROPOSE, json.dumps(proposal))
 
     # ---- waiting -----------------------------------------------------------------------------------------------------
 

@@ -79,7 +79,7 @@ def test_every_module_and_path_that_a_page_tells_to_run_exists() -> None:
 
 def test_the_picture_tells_the_demos_story() -> None:
     picture = "".join(ElementTree.parse(DOCS / "demo.svg").getroot().itertext()).replace("\N{NO-BREAK SPACE}", " ")
-    story = (ROOT / "redpaxos" / "cli" / "demo" / "story.py").read_text(encoding="utf-8")
+    story = (ROOT / "redpaxos" / "cli" / "demo" / "actor_story.py").read_text(encoding="utf-8")
     for chapter in re.findall(r'\.chapter\("(.+)"\)', story):
         assert chapter in picture, f"python -m docs.drawing.picture draws {chapter!r}"
 
