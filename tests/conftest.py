@@ -7,8 +7,10 @@ import resource
 import signal
 import sys
 import tempfile
+from collections import Counter
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack
+from itertools import chain
 
 import pytest
 
@@ -43,6 +45,14 @@ _LONG_FILES = (
     "tests/project/manual/test_blocks.py",
     "tests/project/manual/test_production.py",
 )
+# These tests depend most on the server, so CI runs them on both Redis and Valkey.
+_ON_BOTH_SERVERS = (
+    "tests/transport/",
+    "tests/gateway/",
+    "tests/cluster/",
+    "tests/cli/test_doctor.py",
+    "tests/cli/test_demo.py",
+)
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -59,6 +69,7 @@ def pytest_configure(config: pytest.Config) -> None:
         "needs(*names): is skipped where one of these programs or abilities is missing; see tests/helpers/needs.py",
     )
     config.addinivalue_line("markers", "equipped: needs more than Linux; derived from `needs`")
+    config.addinivalue_line("markers", "both_servers: CI runs it on Redis and on Valkey; derived from its path")
     # A shell lets its background jobs ignore Ctrl-C, and so would every process that a test starts.
     if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
         signal.signal(signal.SIGINT, signal.default_int_handler)
@@ -67,6 +78,21 @@ def pytest_configure(config: pytest.Config) -> None:
 def pytest_itemcollected(item: pytest.Item) -> None:
     if any(need != "Linux" for marker in item.iter_markers("needs") for need in marker.args):
         item.add_marker("equipped")
+    if item.get_closest_marker("server") and item.nodeid.startswith(_ON_BOTH_SERVERS):
+        item.add_marker("both_servers")
+
+
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    """In CI, list the files that took longest."""
+    if not os.environ.get("CI"):
+        return
+    seconds = Counter()
+    for report in chain.from_iterable(terminalreporter.stats.values()):
+        if isinstance(report, pytest.TestReport):
+            seconds[report.nodeid.partition("::")[0]] += report.duration
+    terminalreporter.write_sep("-", "slowest files")
+    for file, total in seconds.most_common(10):
+        terminalreporter.write_line(f"{total:6.0f} s  {file}")
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:

@@ -1,6 +1,7 @@
 """Check today's package against the previous release, which release.toml names.
 
     python -m tests.compatibility.previous                  `tests` and `costs`; `make compatibility` runs this
+    python -m tests.compatibility.previous changed          the same, without the test files that are unchanged; for CI
     python -m tests.compatibility.previous tests [ID ...]   that release's fast tests and its programs, unchanged
     python -m tests.compatibility.previous slow [ID ...]    its slow tests; `make prove` runs this
     python -m tests.compatibility.previous costs            what a fixed workload costs with each
@@ -29,7 +30,7 @@ from tests.compatibility.previous.release import (
 )
 
 
-def check_tests(release: Release, tree: Path, ids: list[str], *pytest_options: str) -> bool:
+def check_tests(release: Release, tree: Path, ids: list[str], *pytest_options: str, only_changed: bool = False) -> bool:
     """Run the release's tests, or those with these ids, and return whether they pass.
 
     A released test cannot be fixed if it is sensitive to load. So the files with failures run once more, one at a
@@ -47,7 +48,7 @@ def check_tests(release: Release, tree: Path, ids: list[str], *pytest_options: s
         return subprocess.run([*command, *arguments], cwd=tree, env=environment, check=False).returncode
 
     by_file = ["-n", os.environ.get("WORKERS", "5"), "--dist", "loadfile", "--no-loadscope-reorder"]
-    code = run(*ids) if ids else run(*by_file, *plugin.files_to_run(tree, release))
+    code = run(*ids) if ids else run(*by_file, *plugin.files_to_run(tree, release, only_changed=only_changed))
     failures = tree / ".pytest_cache/v/cache/lastfailed"
     if code == pytest.ExitCode.TESTS_FAILED and failures.exists():
         _say("Running the files with failures again, one at a time.")
@@ -69,8 +70,11 @@ def main(arguments: list[str], directory: Path) -> str | None:
     """Run the checks, and return a message if one fails."""
     release = read_release()
     match arguments:
-        case []:
-            passed = [check_costs(release, directory / "package"), check_tests(release, directory / "tree", [])]
+        case [] | ["changed"]:
+            passed = [
+                check_costs(release, directory / "package"),
+                check_tests(release, directory / "tree", [], only_changed=bool(arguments)),
+            ]
         case ["tests", *ids]:
             passed = [check_tests(release, directory / "tree", ids)]
         case ["slow", *ids]:

@@ -1,5 +1,6 @@
 """The pytest plugin that selects among the previous release's tests, and checks which package they import."""
 
+import filecmp
 import importlib
 import pkgutil
 import sys
@@ -27,11 +28,20 @@ def selected(tree: Path) -> tuple[list[str], list[str]]:
     return _expand(tree, release.programs), tests
 
 
-def files_to_run(tree: Path, release: Release) -> list[str]:
-    """Return the files that have a selected test. No other is imported, so its private imports may fail."""
+def files_to_run(tree: Path, release: Release, *, only_changed: bool = False) -> list[str]:
+    """Return the files that have a selected test. No other is imported, so its private imports may fail.
+
+    `only_changed` leaves out the tests whose file this checkout has unchanged, and so runs itself.
+    """
     programs, tests = selected(tree)
+    if only_changed:
+        tests = [test for test in tests if not _is_unchanged(tree, test.partition("::")[0])]
     files = dict.fromkeys(test.partition("::")[0] for test in (*programs, *tests))
     return [file for file in files if file not in release.excluded_ids]
+
+
+def _is_unchanged(tree: Path, file: str) -> bool:
+    return (ROOT / file).exists() and filecmp.cmp(tree / file, ROOT / file, shallow=False)
 
 
 def _expand(tree: Path, patterns: list[str]) -> list[str]:
