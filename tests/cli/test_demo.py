@@ -114,7 +114,7 @@ def test_a_demo_whose_terminal_is_closed_leaves_no_files(tmp_path: Path) -> None
 @pytest.mark.parametrize("options", [(), ("--actors",)], ids=["nodes", "actors"])
 def test_the_kept_demo_prints_a_working_lock_command_and_its_gateway_stops_with_it(tmp_path, options):
     """It runs the whole demo."""
-    command = [sys.executable, "-m", "redpaxos", "demo", "--keep"]
+    command = [sys.executable, "-m", "redpaxos", "demo", "--keep", *options]
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     with subprocess.Popen(command, stdout=subprocess.PIPE, env=environment, text=True) as process:
         try:
