@@ -9,7 +9,7 @@ from tests.helpers.member_changes import run
 from tests.helpers.releases import wheel_of
 from tests.helpers.stores import unpack
 
-pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", [4, 5, 6, 7, 8, 9, 10])]
+pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", [4, 5, 6, 7, 8, 9, 10, 11])]
 
 
 def require_whole(client):
