@@ -4,7 +4,7 @@ from importlib.metadata import version
 
 import fakeredis
 
-from redpaxos.actors.textbook.cleanup import stopping_new_actors
+from redpaxos.actors.cleanup import stopping_new_actors
 from redpaxos.cli.demo.application import Application
 from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, CLUSTER, LEARNER, NODES, Stage
 from redpaxos.errors import NodeFailedError
