@@ -83,7 +83,7 @@ class SnapshotFile(SnapshotReader, Protocol):
 
 
 class Storage(StoreReader, Protocol):
-    """One actor's storage: atomic, durable batch writes, and the reads that its roles need. Not thread-safe.
+    """One event loop's storage: atomic, durable batch writes, and the reads that its roles need. Not thread-safe.
 
     After an error or close(), every method except close() raises StorageError with the first error.
     """

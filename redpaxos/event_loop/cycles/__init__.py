@@ -1,4 +1,4 @@
-"""The event loops of a node's actors. They have no thread: node_actor.py and the simulator run them.
+"""The event loops of a node. They have no thread: node_actor.py and the simulator run them.
 
 cycle            the base class: receive, dispatch, write, send
 acceptor         an acceptor's event loop

@@ -1,6 +1,6 @@
-"""Paths that bypass an actor's event loop, and the threads that run them.
+"""Paths that bypass the cycle, and the threads that run them.
 
-entrance       lets a caller run an idle actor's code, one caller at a time
+entrance       lets a caller run an idle event loop's code, one caller at a time
 frames         selects the payloads that may bypass the event loop
 acceptor       votes outside the event loop, or on the proposer's thread
 proposer       proposes one request, counts its votes and replies, all outside the event loop
@@ -9,9 +9,9 @@ known_senders  validates a sender's next frame with a single comparison
 
 A message reaches a role on one of four paths:
 
-1. The event loop, on the actor's own thread. The message is queued in the mailbox. All other paths fall back to this
+1. A cycle, on the event loop's own thread. The message is queued in the mailbox. All other paths fall back to this
    one.
-2. The fast path (`Entrance.offer`), on the actor's own thread, while it polls the transport. A small frame that
+2. The fast path (`Entrance.offer`), on the event loop's own thread, while it polls the transport. A small frame that
    arrived alone is handled immediately, bypassing the queue and the event loop.
 3. An inline cycle (`Entrance.hand_over`), on the PROPOSER's thread. The proposer has published a proposal and would
    otherwise be idle, so it runs one iteration of the local acceptor's event loop. The vote returns through the
@@ -24,10 +24,10 @@ these paths, and do not affect which thread runs.
 
 Paths 2 to 4 maintain these invariants:
 
-- Only the thread that holds `Mailbox.running` runs an actor's code. The actor releases that lock only while it waits.
-  Callers never block on it, so two actors cannot deadlock.
+- Only the thread that holds `Mailbox.running` runs an event loop's code. The event loop releases that lock only while
+  it waits. Callers never block on it, so two event loops cannot deadlock.
 - No message overtakes a message in the mailbox.
 - A vote is on disk before it is sent.
 - A path that declines a message has not changed any protocol state.
-- An exception fails the actor whose code raised it, on that actor's own thread.
+- An exception fails the event loop whose code raised it, on that event loop's own thread.
 """

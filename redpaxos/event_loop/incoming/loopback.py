@@ -1,7 +1,7 @@
-"""Detect that an actor receives messages from other nodes, but not its own.
+"""Detect that an event loop receives messages from other nodes, but not its own.
 
 If a Redis ACL forbids a node to publish, the node gets no error. It would receive from all other nodes, reach none of
-them, and wait forever. So each actor sends a *loopback message* to itself, and waits for that message to arrive.
+them, and wait forever. So each event loop sends a *loopback message* to itself, and waits for that message to arrive.
 """
 
 from collections.abc import Callable
@@ -10,17 +10,17 @@ _LOOPBACK_MILLISECONDS = 3000
 
 
 class LoopbackCheck:
-    """Waits for an actor's message to itself, at startup and whenever `is_confirmed` is cleared."""
+    """Waits for an event loop's message to itself, at startup and whenever `is_confirmed` is cleared."""
 
     def __init__(self, node: str, clock: Callable[[], int]) -> None:
         self._node = node
         self._clock = clock
-        # When the actor started, or when the message was last overdue. A later check may therefore find it overdue
-        # immediately, which makes the actor send it.
+        # When the event loop started, or when the message was last overdue. A later check may therefore find it overdue
+        # immediately, which makes the event loop send it.
         self._since = clock()
         # How many times the message was overdue since one last arrived.
         self.missed_count = 0
-        # The actor clears this after each report, because Redis may have revoked the permission to publish.
+        # The event loop clears this after each report, because Redis may have revoked the permission to publish.
         self.is_confirmed = False
         self._was_ever_confirmed = False
         # Whether other nodes' messages arrive while the first loopback message has not, or a later one stays overdue.
@@ -29,7 +29,7 @@ class LoopbackCheck:
     def is_missed(self, source: str) -> bool:
         """Record a message from `source`. Return whether the loopback message is overdue and must be resent.
 
-        The actor calls this only while `is_confirmed` is false.
+        The event loop calls this only while `is_confirmed` is false.
         """
         if source == self._node:
             self.is_confirmed = True
@@ -42,7 +42,7 @@ class LoopbackCheck:
         if is_overdue:
             self._since = now
             self.missed_count += 1
-        # One slow sync can make the message overdue twice. So an actor that has received its own message before counts
-        # as mute only from the third time on.
+        # One slow sync can make the message overdue twice. So an event loop that has received its own message before
+        # counts as mute only from the third time on.
         self.is_mute = self.missed_count > 2 or not self._was_ever_confirmed
         return is_overdue

@@ -1,13 +1,13 @@
-"""Queue an actor's incoming items, and let its thread wait for messages, timers and the transport together.
+"""Queue an event loop's incoming items, and let its thread wait for messages, timers and the transport together.
 
-Any thread may add items. The actor is woken once regardless of how many arrive, so a busy actor handles more items in
-each event loop iteration (*cycle*).
+Any thread may add items. The event loop is woken once regardless of how many arrive, so a busy event loop handles more
+items in each event loop iteration (*cycle*).
 
 If the transport can be polled, wait() blocks on its socket and on a pipe that other threads write to. Messages then
 need no thread switch between the socket and the roles, and timers need no thread. Any other transport delivers on its
 own thread.
 
-A busy actor does not read its socket. Before each cycle it therefore reads everything that has arrived, so that
+A busy event loop does not read its socket. Before each cycle it therefore reads everything that has arrived, so that
 messages are queued here instead of in the server's buffer.
 """
 
@@ -53,7 +53,7 @@ class LocalDelivery(Struct, frozen=True, gc=False):
 
 
 class Inspection(Struct, frozen=True):
-    """A request from the node itself for the actor's report. The request does not go through Redis."""
+    """A request from the node itself for the event loop's report. The request does not go through Redis."""
 
     answer: Callable[[dict[str, Any]], None]
 
@@ -61,14 +61,14 @@ class Inspection(Struct, frozen=True):
 class Failure(Struct, frozen=True):
     """An error raised on a fast path or on the thread of a replicated class.
 
-    The actor's own thread re-raises it, so that the actor fails instead of the caller.
+    The event loop's own thread re-raises it, so that the event loop fails instead of the caller.
     """
 
     error: Exception
 
 
 Item = tuple[str, bytes] | TimerExpiry | LocalDelivery | Inspection | Failure
-"""A channel and the payload received on it, or an internal item of the actor."""
+"""A channel and the payload received on it, or an internal item of the event loop."""
 
 
 class Polled(Protocol):
@@ -88,7 +88,7 @@ class Polled(Protocol):
 
 
 class Mailbox:
-    """A size-bounded queue between transport threads and one actor. Excess payloads are dropped, as on a network.
+    """A size-bounded queue between transport threads and one event loop. Excess payloads are dropped, as on a network.
 
     Internal items, such as timer expiries, are never dropped, because nothing would resend them.
     """
@@ -100,20 +100,20 @@ class Mailbox:
         self._waiting_bytes = 0
         self.dropped_count = 0
         self._lock = threading.Lock()
-        # Whether a cycle is due. Only the first item after a take() wakes the actor.
+        # Whether a cycle is due. Only the first item after a take() wakes the event loop.
         self.is_due = False
         self._wake: Callable[[], None] = partial(self._queue_command, _RUN_CYCLE)
         # The next results of wait(): run a cycle, or stop.
         self._commands: deque[bool] = deque()
-        # The actor's thread; None before begin().
+        # The event loop's thread; None before begin().
         self._owner: int | None = None
-        # Set by a command from another thread, and cleared when the actor wakes.
+        # Set by a command from another thread, and cleared when the event loop wakes.
         self._interrupted = threading.Event()
         # Wakes a polled transport; None if there is none. The pipe holds one byte
         # while _interrupted is set, so it never fills.
         self._pipe: _Pipe | None = None
         self._wait: Callable[[float], object] = self._interrupted.wait
-        # Held by the thread that runs the actor's code. That is the actor's own thread, except during wait().
+        # Held by the thread that runs the event loop's code. That is the event loop's own thread, except during wait().
         self.running = threading.Lock()
         self.running.acquire()
         # The channels that have their own queue, each with the function that enqueues a payload.
@@ -131,7 +131,7 @@ class Mailbox:
             wake()
 
     def deliver(self, channel: str, payload: bytes) -> None:
-        """Add a payload, or drop it if it does not fit, and wake the actor. The transport calls this."""
+        """Add a payload, or drop it if it does not fit, and wake the event loop. The transport calls this."""
         if channel in self.side_queues:
             self.side_queues[channel](payload)
             return
@@ -149,7 +149,7 @@ class Mailbox:
         self._wake()
 
     def fail(self, error: Exception) -> None:
-        """Make the actor raise this error before it handles anything else."""
+        """Make the event loop raise this error before it handles anything else."""
         with self._lock:
             self._items.appendleft(Failure(error))
         self.wake()
@@ -164,9 +164,10 @@ class Mailbox:
         self.wake()
 
     def wake(self) -> None:
-        """Make the actor run an event loop iteration, even if the queue is empty.
+        """Make the event loop run an iteration, even if the queue is empty.
 
-        The actor also has work outside the queue, such as waiting proposals, or a timer that an inline cycle started.
+        The event loop also has work outside the queue, such as waiting proposals, or a timer that an inline cycle
+        started.
         """
         with self._lock:
             if self.is_due:
@@ -175,7 +176,7 @@ class Mailbox:
         self._wake()
 
     def take(self, limit_count: int) -> list[Item]:
-        """Return the oldest items, up to the limits. If any are left, wake the actor again."""
+        """Return the oldest items, up to the limits. If any are left, wake the event loop again."""
         with self._lock:
             # In the common case, everything fits into one cycle.
             if len(self._items) <= limit_count and self._waiting_bytes <= _TAKEN_BYTES:
@@ -201,10 +202,11 @@ class Mailbox:
             self._wake()
         return portion
 
-    # ---- the actor's thread ------------------------------------------------------------------------------------------
+    # ---- the event loop's thread
+    # ------------------------------------------------------------------------------------------
 
     def begin(self, run_timers: Callable[[float], float], offer: Deliver) -> None:
-        """Start waiting for the timers and the transport. Call this once, on the actor's thread, before wait().
+        """Start waiting for the timers and the transport. Call this once, on the event loop's thread, before wait().
 
         `run_timers` fires the due timers, and returns the seconds until the next one, capped by its argument.
         `offer` receives a payload if it was the only one in a read from the transport.
@@ -228,7 +230,7 @@ class Mailbox:
         """Queue a value for wait() to return, and interrupt the wait."""
         self._commands.append(command)
         if threading.get_ident() == self._owner:
-            return  # The actor's own thread is awake, and checks for commands before it waits again.
+            return  # The event loop's own thread is awake, and checks for commands before it waits again.
         with self._lock:
             if not self._interrupted.is_set():
                 self._interrupted.set()
@@ -236,7 +238,7 @@ class Mailbox:
                     self._pipe.write(b"!")
 
     def wait(self) -> bool:
-        """Block until a cycle is due and return True, or return False if the actor must stop.
+        """Block until a cycle is due and return True, or return False if the event loop must stop.
 
         All pending input is queued before this method returns, so that one cycle handles it.
         """
@@ -259,7 +261,7 @@ class Mailbox:
                 return self._commands.popleft()
 
     def close(self) -> None:
-        """Close the pipe. After that, no thread wakes the actor."""
+        """Close the pipe. After that, no thread wakes the event loop."""
         with self._lock:
             pipe = self._pipe
             self._pipe = None
@@ -268,7 +270,7 @@ class Mailbox:
 
 
 class _Pipe:
-    """A pipe that wakes the actor.
+    """A pipe that wakes the event loop.
 
     Where poll() is missing, a pair of sockets replaces the pipe, because select() accepts only sockets on Windows.
     """

@@ -1,4 +1,4 @@
-"""Count the messages that an actor rejects, and log once per sender and kind."""
+"""Count the messages that an event loop rejects, and log once per sender and kind."""
 
 from collections import Counter, defaultdict
 from collections.abc import Callable
@@ -10,7 +10,7 @@ _LENGTH = 2000
 
 
 class Rejections:
-    """Tracks the rejected messages of one actor. All bad frames from a sender are counted, but only one is logged."""
+    """Tracks one event loop's rejected messages. All bad frames from a sender are counted, but only one is logged."""
 
     def __init__(self, actor_name: str, warn: Callable[[str, str], None]) -> None:
         self._actor_name = actor_name

@@ -1,4 +1,4 @@
-"""Measure the requests that an actor serves, for the node's metrics and log. Nothing here affects the protocol.
+"""Measure the requests that an event loop serves, for the node's metrics and log. Nothing here affects the protocol.
 
 meter        counts requests and rejections, and finds the response to each sampled request
 latency      times a sample of the requests of one kind

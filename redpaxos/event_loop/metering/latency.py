@@ -26,7 +26,7 @@ class Latency(Generic[Key]):
         self.sum_seconds = 0.0
         # The arrival time of each sampled request, by a key that its response shares.
         self.pending: dict[Key, float] = {}
-        # When the next sample is due, by the actor's clock.
+        # When the next sample is due, by the event loop's clock.
         self.due_milliseconds = 0
 
     def start(self, key: Key, now_milliseconds: int, waited_seconds: float = 0.0) -> None:

@@ -1,7 +1,7 @@
 """Log each request's id and what became of it, at the debug level of the logger `redpaxos.requests`.
 
-The lines are derived from the messages that an actor receives and sends, so the roles know nothing of them. They never
-contain a value, a key or a secret. Callers test `is_on` first, so the log costs no function call while it is off.
+The lines are derived from the messages that an event loop receives and sends, so the roles know nothing of them. They
+never contain a value, a key or a secret. Callers test `is_on` first, so the log costs no function call while it is off.
 """
 
 from collections.abc import Callable, Iterable, Sequence
@@ -57,7 +57,7 @@ def _decode_answer(payload: bytes) -> _Answer:
 
 
 class RequestLog:
-    """The debug log of one actor's requests. Only the thread that runs the actor may use it."""
+    """The debug log of one event loop's requests. Only the thread that runs the event loop may use it."""
 
     def __init__(self, context: NodeContext) -> None:
         self._node = context.node

@@ -1,4 +1,4 @@
-"""Select a message's channel, and whether it is published, handed over to the node's other actor, or both."""
+"""Select a message's channel, and whether it is published, handed over to the node's other event loop, or both."""
 
 from msgspec import Struct
 

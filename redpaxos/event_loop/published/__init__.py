@@ -1,6 +1,6 @@
 """The path of a published request from the JSON channel to a proposer's roles.
 
-queue    holds the payloads until the actor has time for them
+queue    holds the payloads until the event loop has time for them
 startup  leaves them there while the proposer starts
 intake   parses them (paxos/published/), and passes them to the roles
 """

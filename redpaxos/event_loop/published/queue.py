@@ -34,7 +34,7 @@ _REQUEST_BYTES = 200
 class JsonQueue:
     """A proposer's queued requests, bounded by size.
 
-    The transport's thread calls put() and put_many(). The actor's thread calls the other methods.
+    The transport's thread calls put() and put_many(). The event loop's thread calls the other methods.
     """
 
     def __init__(self, limit_bytes: int, wake: Callable[[], None]) -> None:
@@ -59,7 +59,7 @@ class JsonQueue:
         self._refused_bytes = 0
         self._unnamed_count = 0
         self._dropped_read_count = 0
-        # The actor's thread writes these.
+        # The event loop's thread writes these.
         self._taken_bytes = 0
         self._taken_read_bytes = 0
         self._reported_bytes = 0
@@ -67,7 +67,7 @@ class JsonQueue:
         self._reported_read_count = 0
 
     def put(self, payload: bytes) -> None:
-        """Add a request, or reject it if the queue is full, and wake the actor."""
+        """Add a request, or reject it if the queue is full, and wake the event loop."""
         self.arrived_count += 1
         if len(payload) <= _READ_BYTES and _may_have_read(payload) and is_read(payload):
             self._put_read(payload)
@@ -80,7 +80,7 @@ class JsonQueue:
         self._added_bytes = added_bytes
         self.proposals.append(payload)
         if self.is_urgent:
-            # While earlier proposals are queued, the actor schedules the next cycle itself.
+            # While earlier proposals are queued, the event loop schedules the next cycle itself.
             if len(self.proposals) <= 1:
                 self._wake()
         elif len(self.proposals) == _LEADER_CYCLE_COUNT or waiting_bytes > _LEADER_CYCLE_BYTES:
