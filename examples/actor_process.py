@@ -13,7 +13,7 @@ import logging
 import signal
 import sys
 
-from redpaxos.textbook import Acceptor, Learner, Proposer, redis_network
+from redpaxos.actors import Acceptor, Learner, Proposer, redis_network
 
 ACCEPTORS = ["n1", "n2", "n3"]
 KINDS = {"acceptor": Acceptor, "proposer": Proposer, "learner": Learner}

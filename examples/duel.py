@@ -6,7 +6,7 @@ Run it with `python examples/duel.py`. It needs no server.
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
-from redpaxos.textbook import Acceptor, Network, Proposer
+from redpaxos.actors import Acceptor, Network, Proposer
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 
 WISHES = {"alice": "tea", "bob": "coffee"}

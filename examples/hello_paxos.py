@@ -4,7 +4,7 @@ Run it with `python examples/hello_paxos.py`. It needs no server.
 five_processes.sh runs the same roles as separate processes over Redis.
 """
 
-from redpaxos.textbook import Acceptor, Learner, Proposer, memory_network
+from redpaxos.actors import Acceptor, Learner, Proposer, memory_network
 
 network = memory_network()
 acceptors = [Acceptor.start(network, n, [1, 2, 3]) for n in (1, 2, 3)]

@@ -1,7 +1,9 @@
 """Carry bytes between nodes and clients: one small interface, and its implementations.
 
+To write your own transport, implement the three methods of `PubSub` in custom.py.
+
 A transport is independent of Paxos. It may lose, duplicate, delay and reorder payloads, but never alters or invents
-one. The interface is the protocol `Transport` in base.py, which documents the guarantees of each method.
+one. The full interface is the protocol `Transport` in base.py, which documents the guarantees of each method.
 
     base           the interface, its errors and its counters
     open           opens a transport from URLs and redis-py clients

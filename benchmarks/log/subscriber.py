@@ -4,8 +4,8 @@ import sys
 
 import pykka
 
+from redpaxos.actors import Learner
 from redpaxos.decisions import Decision
-from redpaxos.textbook import Learner
 
 MARKER_PREFIX = "marker-"
 """The subscriber prints the ids that begin with this."""

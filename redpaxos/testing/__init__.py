@@ -1,7 +1,9 @@
 """Test your program against a cluster, and your transport against the interface; see docs/testing-your-program.md.
 
+The fixtures are in the pytest plugin, redpaxos/simulation/pytest_plugin.py.
+
 cluster        nodes in this process, which a test can stop, start and cut off
-network        a network for a test's textbook actors
+network        a network for a test's actors
 json_channels  publishes proposals for both, and keeps the answers
 entries        makes an entry without a cluster
 fake_server    creates the fakeredis server of both

@@ -1,6 +1,6 @@
 """Protocol tracing: decode frames into events, and render them as lines, JSON or sequence diagrams.
 
-`redpaxos trace` and the textbook's recordings use all of it, and the simulator uses the diagrams.
+`redpaxos trace` and the recordings of a network use all of it, and the simulator uses the diagrams.
 
 listener  passively receives a cluster's frames from a transport
 decoder   decodes frames into events, and infers the messages that a node sends to itself

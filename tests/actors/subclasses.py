@@ -3,7 +3,7 @@
 import pykka
 import pytest
 
-from redpaxos.textbook import (
+from redpaxos.actors import (
     memory_network,
 )
 from tests.helpers.inbox import wait_until

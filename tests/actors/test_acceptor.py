@@ -7,10 +7,7 @@ import fakeredis
 import pytest
 
 import redpaxos
-from redpaxos.paxos.storage.records import Voted
-from redpaxos.storage.base import StorageError
-from redpaxos.storage.memory import MemoryStorage
-from redpaxos.textbook import (
+from redpaxos.actors import (
     Accept,
     Accepted,
     Acceptor,
@@ -20,6 +17,9 @@ from redpaxos.textbook import (
     memory_network,
     redis_network,
 )
+from redpaxos.paxos.storage.records import Voted
+from redpaxos.storage.base import StorageError
+from redpaxos.storage.memory import MemoryStorage
 from tests.actors import subclasses
 from tests.actors.subclasses import SECONDS, logging_to, scripted
 

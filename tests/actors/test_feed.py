@@ -6,8 +6,8 @@ import pykka
 import pytest
 
 import redpaxos
+from redpaxos.actors import Acceptor, Learner, Proposer
 from redpaxos.actors.feed import WINDOW_COUNT
-from redpaxos.textbook import Acceptor, Learner, Proposer
 from tests.helpers.inbox import wait_until
 
 SECONDS = 60

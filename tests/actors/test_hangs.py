@@ -5,8 +5,8 @@ import threading
 import pytest
 
 import redpaxos
+from redpaxos.actors import Acceptor, Learner, Proposer
 from redpaxos.admin.health import Health
-from redpaxos.textbook import Acceptor, Learner, Proposer
 from tests.helpers.inbox import wait_until
 
 pytestmark = pytest.mark.slow

@@ -6,12 +6,12 @@ from queue import SimpleQueue
 import pytest
 
 import redpaxos
-from redpaxos.actors.feed import WINDOW_COUNT
-from redpaxos.textbook import (
+from redpaxos.actors import (
     Acceptor,
     Learner,
     Proposer,
 )
+from redpaxos.actors.feed import WINDOW_COUNT
 from tests.actors import subclasses
 from tests.actors.subclasses import SECONDS, Collector
 from tests.helpers.inbox import wait_until

@@ -1,4 +1,4 @@
-"""The textbook's actors run a log: any proposer appends, and a test can cut any actor off."""
+"""Actors run a log: any proposer appends, and a test can cut any actor off."""
 
 import json
 from contextlib import closing
@@ -10,8 +10,8 @@ import pykka
 import pytest
 
 import redpaxos
+from redpaxos.actors import Acceptor, Learner, Network, Proposer, memory_network, redis_network
 from redpaxos.testing import LocalCluster
-from redpaxos.textbook import Acceptor, Learner, Network, Proposer, memory_network, redis_network
 from tests.helpers.inbox import wait_until
 
 pytest_plugins = ["pytester"]
@@ -200,7 +200,7 @@ def test_the_fixture_stops_the_actors_of_a_test_and_no_others(pytester):
     pytester.makepyfile("""
         import threading
         import pykka
-        from redpaxos.textbook import Acceptor
+        from redpaxos.actors import Acceptor
 
         class Own(pykka.ThreadingActor):
             use_daemon_thread = True

@@ -12,7 +12,7 @@ import pykka
 import pytest
 
 import redpaxos
-from redpaxos.textbook import (
+from redpaxos.actors import (
     Accept,
     Accepted,
     Acceptor,
@@ -278,7 +278,7 @@ def test_proxies_name_the_acceptors_and_on_stop_may_propose(network):
 
 ACCEPTOR_PROGRAM = """
 import sys, threading
-from redpaxos.textbook import Acceptor, redis_network
+from redpaxos.actors import Acceptor, redis_network
 network = redis_network(sys.argv[1], cluster=sys.argv[2])
 Acceptor.start(network, 1, [1, 2, 3], data_dir="a1")
 threading.Event().wait()

@@ -8,15 +8,15 @@ import pykka
 import pytest
 
 import redpaxos
-from redpaxos.event_loop.incoming.mailbox import LocalDelivery
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Suspected
-from redpaxos.textbook import (
+from redpaxos.actors import (
     Accept,
     Acceptor,
     Learner,
     Proposer,
 )
+from redpaxos.event_loop.incoming.mailbox import LocalDelivery
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Suspected
 from tests.actors import subclasses
 from tests.actors.subclasses import SECONDS, THREE, logging_to, scripted
 

@@ -5,7 +5,7 @@ from queue import SimpleQueue
 import pytest
 
 import redpaxos
-from redpaxos.textbook import Accept, Accepted, Acceptor, Decided, Learner, Proposer
+from redpaxos.actors import Accept, Accepted, Acceptor, Decided, Learner, Proposer
 from tests.helpers.inbox import wait_until
 
 SECONDS = 60

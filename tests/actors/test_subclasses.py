@@ -9,8 +9,8 @@ from queue import SimpleQueue
 import pykka
 import pytest
 
+from redpaxos.actors import Accept, Acceptor, Learner, Proposer
 from redpaxos.node import Node
-from redpaxos.textbook import Accept, Acceptor, Learner, Proposer
 
 SECONDS = 60
 

@@ -1,4 +1,4 @@
-"""A textbook actor that has failed explains why, and a supervisor can start it again."""
+"""An actor that has failed explains why, and a supervisor can start it again."""
 
 import logging
 import threading
@@ -8,7 +8,7 @@ import pykka
 import pytest
 
 import redpaxos
-from redpaxos.textbook import Acceptor, Learner, Proposer
+from redpaxos.actors import Acceptor, Learner, Proposer
 from tests.helpers.inbox import wait_until
 
 SECONDS = 60

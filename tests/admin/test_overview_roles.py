@@ -1,8 +1,8 @@
 """The status page's data names the roles of each node."""
 
 import redpaxos
+from redpaxos.actors import Acceptor, Learner, Proposer
 from redpaxos.admin.overview import Observer
-from redpaxos.textbook import Acceptor, Learner, Proposer
 from tests.helpers.cluster import eventually
 
 

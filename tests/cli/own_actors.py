@@ -10,7 +10,7 @@ import time
 
 import pykka
 
-from redpaxos.textbook import Acceptor, Learner, Proposer, memory_network
+from redpaxos.actors import Acceptor, Learner, Proposer, memory_network
 
 
 def hang():

@@ -92,7 +92,7 @@ def test_actors_and_nodes_take_turns_on_their_directories(run):
 
 
 def test_the_class_comes_from_the_current_directory_and_the_options_from_a_file(run, tmp_path):
-    (tmp_path / "shop.py").write_text("from redpaxos.textbook import Acceptor\nclass Own(Acceptor): ...")
+    (tmp_path / "shop.py").write_text("from redpaxos.actors import Acceptor\nclass Own(Acceptor): ...")
     (tmp_path / "a1.toml").write_text('name = "a1"\ndata_dir = "disk"\nlog_format = "json"\nhttp = "127.0.0.1:0"')
     actor = run("shop:Own", "--config", "a1.toml", is_fork=False)
     actor.await_ready()

@@ -12,6 +12,7 @@ from typing import Any, NoReturn
 import pytest
 from msgspec import Raw
 
+from redpaxos.actors import Acceptor, Learner, Proposer, memory_network
 from redpaxos.client import Client, thread_of
 from redpaxos.decisions import Decision
 from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
@@ -20,7 +21,6 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
 from redpaxos.paxos.values import Entry
-from redpaxos.textbook import Acceptor, Learner, Proposer, memory_network
 from redpaxos.transport.base import PayloadTooLargeError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.cluster import Cluster

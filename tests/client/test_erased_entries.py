@@ -10,9 +10,9 @@ import pykka
 import pytest
 
 from redpaxos import ErasedError, IdUsedError, RejectedError
+from redpaxos.actors import Acceptor, Learner, Proposer, memory_network
 from redpaxos.client import Client
 from redpaxos.testing import LocalCluster
-from redpaxos.textbook import Acceptor, Learner, Proposer, memory_network
 from tests.helpers.cluster import eventually
 
 

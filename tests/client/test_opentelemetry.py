@@ -15,9 +15,9 @@ from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanE
 
 import redpaxos
 import redpaxos.asyncio
+from redpaxos.actors import Acceptor, Proposer
 from redpaxos.opentelemetry import RedpaxosInstrumentor
 from redpaxos.testing import LocalCluster
-from redpaxos.textbook import Acceptor, Proposer
 
 TRACE_ID = 0xABC
 FOREIGN = {"traceparent": f"00-{TRACE_ID:032x}-{1:016x}-01"}

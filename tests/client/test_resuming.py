@@ -10,9 +10,9 @@ from click.testing import CliRunner
 
 import redpaxos.asyncio
 from redpaxos import AddressError, OtherClusterError
+from redpaxos.actors import Learner
 from redpaxos.cli import cli
 from redpaxos.testing import LocalCluster
-from redpaxos.textbook import Learner
 from tests.helpers.cluster import eventually
 
 OTHER_ID = "0123456789abcdef"

@@ -11,7 +11,7 @@ import pydantic
 import pytest
 
 from redpaxos import RejectedError
-from redpaxos.textbook import Proposer, memory_network
+from redpaxos.actors import Proposer, memory_network
 
 VALUES = {"at": datetime(2026, 1, 2, tzinfo=UTC), "order": UUID(int=7), "total": Decimal("19.90")}
 FIELDS = [(name, type(value)) for name, value in VALUES.items()]

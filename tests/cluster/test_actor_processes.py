@@ -36,7 +36,7 @@ import time
 from pathlib import Path
 
 import pykka
-from redpaxos.textbook import Acceptor, Learner, Proposer
+from redpaxos.actors import Acceptor, Learner, Proposer
 
 class Blocking:
     def on_receive(self, message):

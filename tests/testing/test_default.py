@@ -8,11 +8,11 @@ import pytest
 import redpaxos
 import redpaxos.asyncio
 from redpaxos import connect
+from redpaxos.actors import Acceptor, Proposer
 from redpaxos.client.shared import client_of
 from redpaxos.redis.lock import Lock
 from redpaxos.testing import LocalCluster
 from redpaxos.testing.network import local_network
-from redpaxos.textbook import Acceptor, Proposer
 
 SECONDS = 60
 

@@ -4,8 +4,8 @@ import json
 
 import pytest
 
+from redpaxos.actors import Acceptor, Proposer, memory_network
 from redpaxos.testing.network import local_network
-from redpaxos.textbook import Acceptor, Proposer, memory_network
 from tests.helpers.inbox import wait_until
 
 

@@ -11,9 +11,9 @@ import pytest
 
 import redpaxos
 from redpaxos import AddressError
+from redpaxos.actors import Acceptor, Network, Proposer
 from redpaxos.testing import LocalCluster
 from redpaxos.testing.contract import TransportContract
-from redpaxos.textbook import Acceptor, Network, Proposer
 from redpaxos.transport.base import TransportError
 from redpaxos.transport.custom import completed
 from tests.project.manual.pages import blocks

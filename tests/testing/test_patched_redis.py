@@ -10,8 +10,8 @@ import pytest
 import redis
 
 import redpaxos
+from redpaxos.actors import Acceptor, Proposer, redis_network
 from redpaxos.testing import LocalCluster
-from redpaxos.textbook import Acceptor, Proposer, redis_network
 
 PATCH_BEFORE_IMPORTS = """
 from unittest import mock

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 import fakeredis
 import pytest
 
+from redpaxos.actors import Acceptor, Learner, Network, Proposer, memory_network
 from redpaxos.node import NodeConfig, quick_bootstrap
 from redpaxos.node.node import expire_timer
 from redpaxos.paxos.effects import NOTHING
@@ -13,7 +14,6 @@ from redpaxos.paxos.membership import admission
 from redpaxos.paxos.messages.local import Begin
 from redpaxos.paxos.settings import Settings
 from redpaxos.testing import LocalCluster
-from redpaxos.textbook import Acceptor, Learner, Network, Proposer, memory_network
 from redpaxos.transport.open import open_transport
 
 

@@ -21,7 +21,7 @@ def _class_path(context: click.Context, parameter: click.Parameter, kind: str) -
     if context.resilient_parsing:
         return kind
     if kind in _ROLES:
-        return f"redpaxos.textbook:{kind.title()}"
+        return f"redpaxos.actors:{kind.title()}"
     module, _, attribute = kind.partition(":")
     if not (module and attribute):
         raise click.BadParameter(f"{kind!r} is not {', '.join(_ROLES)} or MODULE:CLASS, such as shop:Orders")

@@ -7,9 +7,9 @@ from typing import Any
 
 import pykka
 
+from redpaxos.actors import Learner
 from redpaxos.cli.demo.stage import RECEIVED
 from redpaxos.decisions import Decision
-from redpaxos.textbook import Learner
 
 
 def _print_whole(line: str) -> None:

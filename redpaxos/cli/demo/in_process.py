@@ -4,12 +4,12 @@ from importlib.metadata import version
 
 import fakeredis
 
+from redpaxos.actors import Acceptor, Member, Proposer, redis_network
 from redpaxos.actors.cleanup import stopping_new_actors
 from redpaxos.cli.demo.application import Application
 from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, CLUSTER, LEARNER, NODES, Stage
 from redpaxos.errors import NodeFailedError
 from redpaxos.node import Node, NodeConfig, disk_stores
-from redpaxos.textbook import Acceptor, Member, Proposer, redis_network
 from redpaxos.transport.open import open_transport
 
 _STOPPED = "stopped without telling the others (a single process has no kill -9)"

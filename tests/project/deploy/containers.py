@@ -33,7 +33,7 @@ with redpaxos.connect(timeout={SECONDS}) as client:
     client.wipe()
 """
 SHOP = """
-from redpaxos.textbook import Decided, Learner
+from redpaxos.actors import Decided, Learner
 
 class Orders(Learner):
     def on_receive(self, message):

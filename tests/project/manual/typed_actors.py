@@ -6,8 +6,8 @@ from typing import Any, assert_type
 import pykka
 
 from redpaxos import Decision
+from redpaxos.actors import Acceptor, Learner, Message, Proposer
 from redpaxos.testing import LocalNetwork
-from redpaxos.textbook import Acceptor, Learner, Message, Proposer
 
 
 class Counting(Proposer):
