@@ -64,7 +64,7 @@ def test_a_promise_that_was_delayed_past_a_suspicion_of_its_sender_does_not_coun
     proposer = scripted(Proposer, lambda message, pass_on: held.put((message, pass_on))).start(network, 1, [1])
     threading.Thread(target=pytest.raises, args=(redpaxos.RedpaxosError, proposer.propose, "blue")).start()
     promise, pass_on = held.get(timeout=SECONDS)
-    (host,) = network._nodes["p1"]._incarnation._hosts  # noqa: SLF001
+    (host,) = network._paxos_roster.nodes["p1"]._incarnation._hosts  # noqa: SLF001
     host.mailbox.put_local(LocalDelivery(LOG, Suspected("a1")))
     proposer.report()
     pass_on(promise)

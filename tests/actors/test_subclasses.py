@@ -44,7 +44,7 @@ def test_hooks_that_are_assigned_run_and_the_directory_is_freed(network, tmp_pat
         acceptor.tell("fail")
     acceptor.stop()
     assert calls == ["start", "failure" if is_failing else "stop"]
-    assert network._nodes == {}  # noqa: SLF001
+    assert network._paxos_roster.nodes == {}  # noqa: SLF001
     assert Acceptor.start(network, 1, [1], data_dir=tmp_path).is_alive()
 
 
@@ -221,4 +221,4 @@ def test_a_subclass_may_intercept_attribute_access(network, role, is_failing):
             actor.tell("fail")
     hooks = [name for name in uses if name in ("on_start", "on_stop", "on_failure")]
     assert hooks == ["on_start", "on_failure" if is_failing else "on_stop"]
-    assert network._nodes == {}  # noqa: SLF001
+    assert network._paxos_roster.nodes == {}  # noqa: SLF001

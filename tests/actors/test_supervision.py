@@ -68,7 +68,7 @@ def test_an_actor_starts_again_on_its_directory(network, tmp_path, role, ending,
     successor = restarted.get(timeout=SECONDS)
     actor.stop()
     assert Proposer.start(network, 3, [1]).propose("red", timeout=SECONDS).value == "blue"
-    assert network._nodes[successor.name].is_ready  # noqa: SLF001
+    assert network._paxos_roster.nodes[successor.name].is_ready  # noqa: SLF001
     assert successor.is_alive()
 
 
