@@ -114,8 +114,8 @@ def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
             "_start_actor_loop",
         },
         "compatibility.py": {"_ActorStop", "_handle_receive", "_start_actor_loop", "_stop"},
-        # The second is the function of `sys`, which Pykka calls too.
-        "watchdog.py": {"_actor_loop", "_current_frames"},
+        # This is the function of `sys`, which Pykka calls too.
+        "watchdog.py": {"_current_frames"},
     }
     private = {name for file in Path(pykka.__file__).parent.glob("*.py") for name in private_names(file.read_text())}
     assert private & private_names("from pykka._envelope import Envelope")
