@@ -86,19 +86,25 @@ _fields_of: Callable[[object], dict[str, Any]] = vars(Message)["__dict__"].__get
 _LAZY_FIELDS = ("value", "votes")
 
 
+class _Field:
+    """A field of a message with lazy values. Python calls it only while the message's dictionary lacks the field."""
+
+    def __init__(self, name: str) -> None:
+        self._name = name
+
+    def __get__(self, message: Message | None, kind: type) -> Any:
+        if message is not None:  # On the class, a value would become the field's default in a dataclass.
+            with suppress(KeyError):
+                return vars(message)[self._name]
+        raise AttributeError(f"{kind.__name__!r} object has no attribute {self._name!r}")
+
+
 class _LazyValues:
     """Decodes `value` or `votes` when it is first read. Most actors never do, and a queued message stays small."""
 
     __slots__ = ()
 
-    if not TYPE_CHECKING:  # A type checker would accept any attribute.
-
-        def __getattr__(self, name: str) -> Any:
-            if name in _LAZY_FIELDS:
-                _complete(self)
-            if name not in _fields_of(self) and hasattr(super(), "__getattr__"):  # A subclass may have a mixin.
-                return super().__getattr__(name)
-            return object.__getattribute__(self, name)
+    if not TYPE_CHECKING:
 
         @property
         def __dict__(self) -> dict[str, Any]:
@@ -191,6 +197,13 @@ class Decided(_LazyValues, Message):
 
     slot: int
     value: Any
+
+
+# inspect.getattr_static(), which a runtime Protocol uses, ignores a __dict__ that is a property. So every field of
+# these classes needs a descriptor, and not only the lazy one.
+for _kind in (Promise, Accept, Decided):
+    for _name in _kind.__dataclass_fields__:
+        setattr(_kind, _name, _Field(_name))
 
 
 def public_message(group: str, sender: str, receipt: Receipt) -> Message:
