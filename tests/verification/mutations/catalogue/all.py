@@ -2,6 +2,7 @@
 
 from tests.verification.mutations.catalogue import (
     acceptor,
+    actors,
     admission,
     appends,
     broadcaster,
@@ -51,6 +52,7 @@ from tests.verification.mutations.catalogue.pairs import PAIRS
 
 MUTANTS = (
     *acceptor.MUTANTS,
+    *actors.MUTANTS,
     *admission.MUTANTS,
     *learner.MUTANTS,
     *broadcaster.MUTANTS,

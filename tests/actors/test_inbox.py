@@ -1,0 +1,24 @@
+"""An actor's inbox bounds the messages from the network, and keeps all others."""
+
+from types import SimpleNamespace
+
+from redpaxos.actors.inbox import LIMIT_BYTES, Inbox
+from redpaxos.actors.messages import Receipt, public_message
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages import wire
+
+
+def accept(slot, size_bytes=LIMIT_BYTES // 2):
+    return public_message(LOG, "p1", Receipt(None, size_bytes, print, wire.Accept(Ballot(1, "p1"), slot, b"")))
+
+
+def test_a_full_inbox_drops_only_paxos_messages_and_keeps_the_order():
+    inbox = Inbox("a1")
+    for slot in range(3):
+        inbox.put_from_network(accept(slot))
+        inbox.put(SimpleNamespace(message="call", reply_to=None))
+    taken = [inbox.get().message for _ in range(inbox.qsize())]
+    assert [getattr(message, "slot", message) for message in taken] == [0, "call", 1, "call", "call"]
+    inbox.put_from_network(accept(3))
+    assert (inbox.qsize(), inbox.dropped_count) == (1, 1)

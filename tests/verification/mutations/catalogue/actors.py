@@ -1,0 +1,32 @@
+"""Mutants between a node and the application's actors. The simulator does not run this code."""
+
+from tests.verification.mutations.mutant import Mutant
+
+TESTS = "tests/actors/"
+
+MUTANTS = (
+    Mutant(
+        "an actor's delayed promise counts although its sender was suspected meanwhile",
+        "_DivertingCycle._handle",
+        "suspicion_count != self._suspicions[source]",
+        "False",
+        "no response of a stale store counts",
+        TESTS + "test_proposer.py::test_a_promise_that_was_delayed_past_a_suspicion_of_its_sender_does_not_count",
+    ),
+    Mutant(
+        "an actor's inbox has no limit",
+        "actors.inbox:Inbox.put",
+        "self._paxos_bytes < LIMIT_BYTES",
+        "True",
+        "a slow actor needs bounded memory",
+        TESTS + "test_inbox.py::test_a_full_inbox_drops_only_paxos_messages_and_keeps_the_order",
+    ),
+    Mutant(
+        "a subscription ignores the cluster's id",
+        "actors.feed:Feed._run",
+        "self._cluster_id",
+        "''",
+        "a stored revision is used only in its own cluster",
+        TESTS + "test_feed.py::test_a_subscriber_gets_values_only_from_the_cluster_with_its_id",
+    ),
+)
