@@ -104,7 +104,12 @@ class _LazyValues:
 
     __slots__ = ()
 
-    if not TYPE_CHECKING:
+    if not TYPE_CHECKING:  # A type checker would accept any attribute.
+        # Without this method, msgspec would read the dictionary directly, and miss a value that is not decoded yet.
+        def __getattr__(self, name: str) -> Any:
+            if hasattr(super(), "__getattr__"):  # A subclass may have a mixin.
+                return super().__getattr__(name)
+            return object.__getattribute__(self, name)
 
         @property
         def __dict__(self) -> dict[str, Any]:

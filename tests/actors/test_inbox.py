@@ -10,7 +10,7 @@ from redpaxos.paxos.messages import wire
 
 
 def accept(slot, size_bytes=LIMIT_BYTES // 2):
-    return public_message(LOG, "p1", Receipt(None, size_bytes, print, wire.Accept(Ballot(1, "p1"), slot, b"")))
+    return public_message(LOG, "p1", Receipt(None, size_bytes, print, wire.Accept(Ballot(1, "p1"), slot, b"", 0)))
 
 
 def test_a_full_inbox_drops_only_paxos_messages_and_keeps_the_order():

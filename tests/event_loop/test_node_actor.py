@@ -128,5 +128,10 @@ def test_only_the_actors_their_command_and_the_handlers_of_consumers_import_pykk
     sources = {file.resolve(): file.read_text() for folder in folders for file in (ROOT / folder).rglob("*.py")}
     importers = [file for file, source in sources.items() if "import pykka" in source or "from pykka" in source]
     handlers = ROOT / "redpaxos/consumers/handlers.py"
-    expected = {ACTOR, handlers, ROOT / "redpaxos/cli/actor_process/stopping.py"}
+    expected = {
+        ACTOR,
+        handlers,
+        ROOT / "redpaxos/cli/actor_process/stopping.py",
+        ROOT / "redpaxos/cli/demo/application.py",
+    }
     assert {file for file in importers if file.parent != TEXTBOOK} == expected
