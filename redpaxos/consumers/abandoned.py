@@ -9,6 +9,10 @@ from redpaxos.paxos.machines.kv.consumers import Record, Straggler
 from redpaxos.paxos.values import Entry
 
 
+class NoFreeCallError(Exception):
+    """Abandoned calls fill the worker's `max_calls`, and another worker can take over its shards."""
+
+
 class AbandonedCalls:
     """The abandoned calls of one worker. They outlast its claims, and so does the queue in which they end."""
 
@@ -19,6 +23,11 @@ class AbandonedCalls:
         self.successes: dict[tuple[str, int], int] = {}
         self._name = name
         self._options = options
+
+    @property
+    def fill_limit(self) -> bool:
+        """Whether these calls alone fill `max_calls`."""
+        return 0 < self._options.max_calls <= sum(not call.has_ended for call in self.running)
 
     def add(self, call: Call) -> None:
         """Note that a call has exceeded its time limit."""

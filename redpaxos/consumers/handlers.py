@@ -4,7 +4,8 @@ import inspect
 from asyncio import CancelledError
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any
+from functools import partial
+from typing import Any, cast
 
 import pykka
 
@@ -15,6 +16,8 @@ from redpaxos.rpc.commands import to_decision
 
 _NEEDS_ASYNCIO = "the handler must be awaited: use redpaxos.asyncio"
 _IS_GENERATOR = "the handler is a generator, so calling it would not run its code"
+# How often a call checks whether its actor has stopped.
+_CHECK_SECONDS = 0.2
 
 
 class UnusableHandlerError(RejectedError):
@@ -37,14 +40,41 @@ def check_handler(handler: object) -> None:
         raise RejectedError(f"the handler must be a function, found {type(handler).__name__}")
 
 
-def is_ask(handler: object) -> bool:
-    """Return whether the handler is an actor's ask(), which blocks by default."""
-    return getattr(handler, "__func__", None) is pykka.ActorRef.ask
+class ActorAnswer:
+    """The future of a call to a known actor. Pykka never completes that future if the call raises SystemExit."""
+
+    def __init__(self, actor: pykka.ActorRef[Any], future: pykka.Future[Any]) -> None:
+        self._actor = actor
+        self._future = future
+
+    def get(self) -> object:
+        """Wait for the result. Raises ActorDeadError if the actor stops without an answer."""
+        last_timeout: pykka.Timeout | None = None
+        while True:
+            was_alive = self._actor.is_alive()
+            try:
+                return self._future.get(timeout=_CHECK_SECONDS)
+            except pykka.Timeout as timeout:
+                if timeout is last_timeout:  # The future holds this exception, so the actor itself has raised it.
+                    raise
+                last_timeout = timeout
+            if not was_alive:
+                raise pykka.ActorDeadError(f"{self._actor} stopped while handling the message")
+
+
+def watching_actor(handler: Any) -> Callable[[Any], object]:
+    """Make an actor's ask(), or a method of its proxy, return an ActorAnswer. Return any other handler unchanged."""
+    if getattr(handler, "__func__", None) is pykka.ActorRef.ask:
+        return lambda argument: ActorAnswer(handler.__self__, handler(argument, block=False))
+    method = handler.func if isinstance(handler, partial) else handler
+    if type(method) is pykka.CallableProxy:
+        return lambda argument: ActorAnswer(method.actor_ref, handler(argument))
+    return cast("Callable[[Any], object]", handler)
 
 
 def waiter_of(result: object) -> Callable[[], object] | None:
     """Return the function that blocks for a handler's result, if that result is the future of an actor or a pool."""
-    if isinstance(result, pykka.Future):
+    if isinstance(result, ActorAnswer | pykka.Future):
         return result.get
     if isinstance(result, Future):
         return result.result
@@ -63,6 +93,7 @@ def blocking_call(handler: Callable[[Any], object], *, is_batch: bool) -> Callab
     check_handler(handler)
     if inspect.iscoroutinefunction(handler):
         raise RejectedError(_NEEDS_ASYNCIO)
+    handler = watching_actor(handler)
 
     def call(entries: list[Entry]) -> None:
         result = handler(to_batch(entries) if is_batch else to_decision(entries[0], mine=False))

@@ -52,16 +52,16 @@ class Options(NamedTuple):
 
 def checked_options(
     *,
-    prefix: str,
-    from_revision: int | None,
-    attempts: int,
+    prefix: str = "",
+    from_revision: int | None = None,
+    attempts: int = 10,
     follow: bool,
-    concurrency: int | None,
-    batch: int | None,
-    time_limit: float | timedelta | None,
+    concurrency: int | None = None,
+    batch: int | None = None,
+    time_limit: float | timedelta | None = None,
     max_calls: int | None = None,
-    retry_parked: float | timedelta | None,
-    fail_fast: bool,
+    retry_parked: float | timedelta | None = None,
+    fail_fast: bool = False,
     can_interrupt: bool,
 ) -> Options:
     """Return the arguments of run(), or raise RejectedError."""

@@ -12,7 +12,7 @@ import redpaxos.asyncio
 from redpaxos import OutcomeUnknownError, RejectedError
 from redpaxos.consumers import shares
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import CLAIMS
+from redpaxos.paxos.machines.kv.consumers import CLAIMS, shard_of
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.consumers.checker import entries_of
 from tests.consumers.workers import failing
@@ -77,6 +77,33 @@ def test_max_calls_includes_the_calls_abandoned_under_an_earlier_claim(workers, 
     assert len(database.hung) == 4
     database.recover()
     check_recovery(workers)
+
+
+@pytest.mark.parametrize("follow", [True, False])
+def test_a_worker_at_max_calls_leaves_its_streams_to_another_until_a_call_ends(workers, database, follow):
+    workers.append(20, 2)
+    stalled = workers.start(database, max_calls=1, follow=follow, **OPTIONS)
+    workers.until(lambda status: status.parked)
+    other = workers.start()
+    workers.until(lambda _: len(workers.calls) == 38)
+    if not follow:
+        workers.runs[stalled].result(60)
+        return
+    workers.stop(other)
+    database.recover()
+    check_recovery(workers)
+
+
+def test_a_worker_at_max_calls_keeps_a_stream_that_it_could_not_park(workers, database, monkeypatch, caplog):
+    monkeypatch.setattr(shares, "STRAGGLER_COUNT", 0)
+    # A worker keeps its lowest shards when another joins.
+    workers.client.stream(min(map(str, range(100)), key=shard_of)).append(0)
+    workers.append(20, 2)
+    workers.start(database, max_calls=1, **OPTIONS)
+    workers.until(lambda _: "reached max_calls=1" in caplog.text)
+    workers.start()
+    workers.until(lambda _: workers.calls)
+    assert "leaves its streams" not in caplog.text
 
 
 def test_a_worker_at_max_calls_can_stop(workers, database):
