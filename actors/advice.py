@@ -1,5 +1,6 @@
 """Give the remedy for a member's failure in terms of start(), because a node's errors name command-line options."""
 
+import inspect
 import threading
 from typing import assert_never
 
@@ -40,6 +41,15 @@ def explanation(name: str, role: str, failure: BaseException, *, has_directory: 
     if role == "acceptor":
         return f"{cause}. Its votes were in memory, and only an acceptor with a data_dir can start again"
     return f"{cause}. Fix the cause, and start the actor under a new name; only one with a data_dir can keep its name"
+
+
+def why_never_awaited(kind: type, *hooks: str) -> str:
+    """Return a message if one of these hooks of an actor's class is a coroutine function, and otherwise ""."""
+    for hook in hooks:
+        if inspect.iscoroutinefunction(getattr(kind, hook, None)):
+            problem = f"{kind.__name__}.{hook} is `async def`, which Pykka never awaits, so its code does not run"
+            return f"{problem}: write a plain `def`, and call asyncio.run() inside it"
+    return ""
 
 
 def _diagnosis_of(error: BaseException) -> Diagnosis | None:

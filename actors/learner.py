@@ -10,16 +10,23 @@ paxos/consensus/learner.py, and its on_receive() is in member.py.
 import logging
 from datetime import timedelta
 from functools import partial
-from typing import Any
+from typing import Any, Unpack
 
 import pykka
 
+from redpaxos.actors.advice import why_never_awaited
+from redpaxos.actors.compatibility import prefer_mixin
 from redpaxos.actors.feed import OnError
 from redpaxos.actors.member import Member
+from redpaxos.actors.workers import ConsumeOptions
+from redpaxos.consumers.consumer import checked_name
+from redpaxos.consumers.job import checked_options
 from redpaxos.decisions import Decision
 from redpaxos.errors import AddressError
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.storage.cluster_id import EMPTY_ID_WARNING, checked_cluster_id
+from redpaxos.rpc.handles import checked_ttl
+from redpaxos.support.durations import to_seconds
 
 _log = logging.getLogger("redpaxos")
 
@@ -30,10 +37,14 @@ class Learner(Member):
     It receives Decided. If it misses one, it asks the other actors::
 
         learner = Learner.start(network, 1, acceptors=[1, 2, 3])
-        learner.subscribe(my_actor_ref)
+        learner.consume("mail", my_actor_ref)
     """
 
     role = "learner"
+
+    def __init_subclass__(cls, **options: Any) -> None:
+        super().__init_subclass__(**options)
+        prefer_mixin(cls, Learner, "consume")
 
     def value(self, *, timeout: float | timedelta = 0.0) -> Any:
         """Return the chosen value. Raises UndecidedError if this learner knows none within `timeout` seconds.
@@ -50,6 +61,36 @@ class Learner(Member):
         """Return the chosen value with its ballot. Raises UndecidedError as value() does."""
         return self._call_while_receiving(partial(self._paxos_runtime.decision, timeout), may_nest=False)
 
+    def consume(
+        self,
+        name: str,
+        receiver: pykka.ActorRef[Any],
+        *,
+        ttl: float | timedelta = 10.0,
+        **options: Unpack[ConsumeOptions],
+    ) -> None:
+        """Let an actor handle the log as a worker of the named consumer. This returns immediately.
+
+        The guarantees and options are those of `client.consumer(name, ttl=ttl).run(receiver.ask)`, without `follow`.
+        An entry is handled when on_receive() returns, and is retried if it raises. The value of propose() is not an
+        entry, and is not delivered.
+
+        - The worker waits indefinitely for its cluster, also at its start.
+        - A stopping learner awaits the running calls, commits, and then runs on_stop(). If the cluster does not answer
+          within three seconds, the learner logs a warning, and the next worker repeats the uncommitted entries.
+        - The learner stops if the receiver stops, and fails if an error ends the worker.
+
+        Raises TypeError or RejectedError for a wrong argument, and ActorDeadError if the learner has stopped.
+        """
+        if problem := _check_receiver(receiver):
+            raise TypeError(problem)
+        if unknown := sorted(options.keys() - ConsumeOptions.__annotations__.keys()):
+            known = ", ".join(ConsumeOptions.__annotations__)
+            raise TypeError(f"consume() has no option {unknown[0]!r}; its options are ttl, {known}")
+        checked = checked_options(**options, follow=True, can_interrupt=False)
+        add = partial(self._paxos_workers.add, checked_name(name), checked_ttl(to_seconds(ttl)), receiver, checked)
+        self._paxos_runtime.when_started(add)
+
     def subscribe(
         self,
         receiver: pykka.ActorRef[Any],
@@ -59,6 +100,8 @@ class Learner(Member):
         on_error: OnError | None = None,
     ) -> None:
         """Send a Decision to an actor for each chosen value, past and future, until either actor stops.
+
+        This keeps no position, so it suits state in memory. Use consume() for an actor with side effects.
 
         Log entries are delivered once and in order, starting at `from_revision` or else at the oldest entry. The value
         of propose() is not part of the log, and has revision 0. At most about 100 values or 1 MiB are queued in the
@@ -73,8 +116,8 @@ class Learner(Member):
         the log is trimmed past a slow receiver, or if it has only one subscription and that one starts at a trimmed
         revision.
         """
-        if not isinstance(receiver, pykka.ActorRef):
-            raise TypeError(f"the receiver must be an ActorRef, as start() returns, found {type(receiver).__name__}")
+        if problem := _check_receiver(receiver):
+            _log.error("%s", problem, extra={"event": "async_hook"})
         if from_revision is not None and from_revision < 1:
             raise ValueError(f"from_revision must be 1 or more, found {from_revision!r}")
         if on_error is not None and not callable(on_error):
@@ -88,3 +131,10 @@ class Learner(Member):
         if self._paxos_closing.is_set():
             raise pykka.ActorDeadError(self._paxos_runtime.explain_failure() or f"learner {self.name} has stopped")
         self._paxos_runtime.when_started(partial(self._paxos_feeds.add, receiver, from_revision, cluster_id, on_error))
+
+
+def _check_receiver(receiver: object) -> str:
+    """Raise TypeError unless this is an ActorRef. Return why its on_receive() would do nothing, or ""."""
+    if not isinstance(receiver, pykka.ActorRef):
+        raise TypeError(f"the receiver must be an ActorRef, as start() returns, found {type(receiver).__name__}")
+    return why_never_awaited(getattr(receiver, "actor_class", object), "on_receive")

@@ -33,6 +33,13 @@ _WAITING_BYTES = 16 * 1024 * 1024
 _CONSISTENCIES = get_args(Consistency)
 
 
+def checked_ttl(ttl: float) -> float:
+    """Return the `ttl` of a session, or raise RejectedError."""
+    if not 0 < checked_seconds("ttl", ttl) <= _LONGEST_TTL_SECONDS:
+        raise RejectedError(f"ttl must be a number of seconds above 0, at most a day, found {ttl}")
+    return ttl
+
+
 class SessionHandle:
     """A handle to the client's session with this `ttl`, in seconds.
 
@@ -41,8 +48,7 @@ class SessionHandle:
 
     def __init__(self, thread: ClientThread, ttl: float) -> None:
         thread.check_process()
-        if not 0 < checked_seconds("ttl", ttl) <= _LONGEST_TTL_SECONDS:
-            raise RejectedError(f"ttl must be a number of seconds above 0, at most a day, found {ttl}")
+        checked_ttl(ttl)
         self.thread = thread
         self.ttl = ttl
 

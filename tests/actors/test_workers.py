@@ -1,0 +1,200 @@
+"""Learner.consume() runs a named consumer for an actor, and the learner's life is tied to it."""
+
+import sys
+import threading
+from queue import SimpleQueue
+
+import pykka
+import pytest
+
+import redpaxos
+from redpaxos.actors import Acceptor, Learner, Proposer
+from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
+from tests.helpers.cluster import eventually
+
+
+class Calls(pykka.ThreadingActor):
+    def __init__(self, handle):
+        super().__init__()
+        self._handle = handle
+
+    def on_receive(self, message):
+        return self._handle(message)
+
+
+class Coroutine(pykka.ThreadingActor):
+    async def on_receive(self, message):
+        pass
+
+
+@pytest.fixture
+def redpaxos_transport():
+    return "memory"
+
+
+@pytest.fixture
+def network(redpaxos_network):
+    Acceptor.start(redpaxos_network, 1, [1])
+    redpaxos_network.make_default()
+    return redpaxos_network
+
+
+@pytest.fixture
+def proposer(network):
+    return Proposer.start(network, 1, [1])
+
+
+@pytest.fixture
+def learner(network, proposer):
+    return Learner.start(network, 1, [1])
+
+
+def status():
+    return redpaxos.connect(timeout=SECONDS).consumer("books").status()
+
+
+def test_the_next_learner_resumes_and_the_decree_is_not_delivered(network, proposer):
+    got = SimpleQueue()
+    proposer.propose("no entry")
+    for number in (1, 2, 3):
+        with Learner.start(network, number, [1]) as learner:
+            learner.consume("books", Calls.start(got.put))
+            proposer.append(number)
+            assert got.get(timeout=SECONDS).value == number
+
+
+def test_a_worker_waits_for_its_cluster_and_warns_once(network, monkeypatch, caplog):
+    attempts = []
+    require_release = redpaxos.rpc.thread.ClientThread.require_release
+
+    def impatient(thread, release, what, timeout):
+        attempts.append(what)
+        require_release(thread, release, what, 0.01 if len(attempts) < 4 else timeout)
+
+    monkeypatch.setattr(redpaxos.rpc.thread.ClientThread, "require_release", impatient)
+    got = SimpleQueue()
+    Learner.start(network, 1, [1]).consume("books", Calls.start(got.put), batch=10)
+    eventually(lambda: len(attempts) >= 4)
+    Proposer.start(network, 1, [1]).append("tea")
+    assert [entry.value for entry in got.get(timeout=SECONDS)] == ["tea"]
+    assert caplog.text.count("consumer books") == 1
+
+
+@pytest.mark.parametrize("error", [KeyError, pykka.Timeout, redpaxos.NotDoneError])
+def test_a_bad_entry_parks_only_its_stream(proposer, learner, error):
+    got = SimpleQueue()
+
+    def handle(entry):
+        if entry.value == "bad":
+            raise error("no address")
+        got.put(entry.value)
+
+    learner.consume("books", Calls.start(handle), attempts=1)
+    for stream, value in (("a", "bad"), ("a", "held"), ("b", "good")):
+        proposer.append(value, stream=stream)
+    assert got.get(timeout=SECONDS) == "good"
+    assert [each.stream for each in status().parked] == ["a"]
+
+
+def test_a_stopping_learner_answers_the_running_call_and_commits_it_before_on_stop(network, proposer):
+    seen, may_end = SimpleQueue(), threading.Event()
+
+    class Orders(Learner):
+        def on_stop(self):
+            seen.put(status().next_revision)
+
+    def handle(entry):
+        seen.put(entry.value)
+        may_end.wait(SECONDS)
+        seen.put(proxy.name.get())
+
+    learner = Orders.start(network, 1, [1])
+    proxy = learner.proxy()
+    learner.consume("books", Calls.start(handle))
+    proposer.append("tea"), proposer.append("cake")
+    assert seen.get(timeout=SECONDS) == "tea"
+    stops = [learner.stop(block=False) for _ in range(2)]
+    may_end.set()
+    assert pykka.get_all(stops, timeout=SECONDS) == [True, False]
+    assert [seen.get_nowait() for _ in range(seen.qsize())] == ["l1", 2]
+    with pytest.raises(pykka.ActorDeadError):
+        learner.consume("books", Calls.start(handle))
+
+
+def test_a_receiver_may_stop_its_learner(proposer, learner):
+    learner.consume("books", Calls.start(lambda entry: learner.stop()))
+    proposer.append("tea")
+    assert learner.actor_stopped.wait(SECONDS)
+    assert status().next_revision == 2
+
+
+def test_a_learner_stops_without_its_cluster(network, proposer, learner, monkeypatch, caplog):
+    monkeypatch.setattr("redpaxos.actors.workers._COMMIT_SECONDS", 0.01)
+    got = SimpleQueue()
+    learner.consume("books", Calls.start(lambda entry: got.put(network.cut_off(learner))), ttl=3600)
+    proposer.append("tea")
+    got.get(timeout=SECONDS)
+    assert learner.stop(timeout=SECONDS)
+    assert "could not commit, so entries may repeat" in caplog.text
+
+
+def test_an_idle_learner_stops_with_one_of_its_receivers(learner, caplog):
+    class Broken(pykka.ThreadingActor):
+        def on_start(self):
+            raise ConnectionError
+
+    learner.consume("books", Calls.start(id))
+    learner.consume("mail", Broken.start())
+    assert learner.actor_stopped.wait(SECONDS)
+    assert "the receiver of consumer mail, has stopped" in caplog.text
+
+
+def test_a_receiver_that_exits_stops_every_actor_without_a_failure(proposer, learner, caplog):
+    proposer.append("tea")
+    learner.consume("books", Calls.start(sys.exit))
+    assert proposer.actor_stopped.wait(SECONDS)
+    assert "has failed" not in caplog.text
+
+
+@pytest.mark.parametrize("options", [{"from_revision": 9}, {"fail_fast": True}])
+def test_an_error_that_ends_the_worker_fails_the_learner(proposer, learner, options, caplog):
+    def handle(entry):
+        raise redpaxos.NotDoneError("the handler's own call has failed")
+
+    proposer.append("tea")
+    learner.consume("books", Calls.start(handle), **options)
+    assert learner.actor_stopped.wait(SECONDS)
+    assert "actor l1 has failed with" in caplog.text
+
+
+def test_wrong_arguments_raise_at_the_call(learner):
+    right = {"name": "books", "receiver": Calls.start(id)}
+    for wrong, error, text in [
+        ({"prefx": "a"}, TypeError, "no option 'prefx'"),
+        ({"follow": False}, TypeError, "no option 'follow'"),
+        ({"receiver": Calls}, TypeError, "ActorRef"),
+        ({"receiver": Coroutine.start()}, TypeError, "Coroutine.on_receive is `async def`"),
+        ({"attempts": 0}, redpaxos.RejectedError, "attempts"),
+        ({"ttl": 0}, redpaxos.RejectedError, "ttl"),
+        ({"name": "a b"}, redpaxos.RejectedError, "name"),
+    ]:
+        with pytest.raises(error, match=text):
+            learner.consume(**right | wrong)
+
+
+def test_a_subscription_reports_a_coroutine_and_a_stopped_receiver(learner, caplog):
+    learner.subscribe(receiver := Coroutine.start())
+    receiver.stop()
+    eventually(lambda: "gets no more chosen values; learner l1 keeps running" in caplog.text)
+    assert "Coroutine.on_receive is `async def`" in caplog.text
+
+
+def test_a_mixin_keeps_its_own_consume(network):
+    class Mixin:
+        def consume(self):
+            return "own"
+
+    class Mixed(Learner, Mixin):
+        pass
+
+    assert Mixed.start(network, 1, [1]).consume() == "own"
