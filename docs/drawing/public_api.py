@@ -60,7 +60,7 @@ API_PAGES = (
     Page(
         "redpaxos.simulation.pytest_plugin",
         "pytest fixtures",
-        "redpaxos_cluster redpaxos_nodes redpaxos_network "
+        "redpaxos_cluster redpaxos_nodes redpaxos_network redpaxos_actor_errors "
         "redpaxos_transport redpaxos_machines redpaxos_settings simulate",
     ),
     Page("redpaxos.testing", "Test clusters", "LocalCluster LocalNetwork", shows_docstring=False),
