@@ -39,6 +39,8 @@ class JsonLines(logging.Formatter):
         }
         if record.exc_info:
             line["traceback"] = self.formatException(record.exc_info)
+        elif record.exc_text:
+            line["traceback"] = record.exc_text
         return json.dumps(line)
 
 
@@ -54,7 +56,7 @@ class _TextLines(logging.Formatter):
 
 
 class FoldingHandler(logging.StreamHandler[TextIO]):
-    """A log handler that writes a warning immediately, and collapses its repetitions.
+    """A log handler that writes a warning of redpaxos immediately, and collapses its repetitions.
 
     For the next few seconds (a *burst*), the handler counts repetitions of the warning instead of writing them. It then
     writes the warning once more, with the count.
@@ -77,6 +79,9 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
 
         Writing a warning starts a burst, during which its repetitions are counted.
         """
+        if record.name.partition(".")[0] != "redpaxos":
+            super().emit(record)  # An application's records may differ only in their exceptions or their times.
+            return
         text = _CLIENT_NAME.sub("", record.getMessage())
         if text in self._bursts:
             _, count = self._bursts[text]

@@ -18,6 +18,9 @@ if TYPE_CHECKING:
 
 # Once this many writes are queued, further ones are dropped.
 _WAITING_COUNT = 10_000
+# A writer that finds the queue full pauses once. Writes are then dropped until the queue is this short.
+_CATCH_UP_SECONDS = 0.1
+_ROOM_COUNT = 9_000
 _PAUSE_SECONDS = 0.05
 # How long the process waits at exit for unwritten output.
 _EXIT_SECONDS = 0.5
@@ -35,12 +38,15 @@ def write_in_background(streams: tuple[str, ...] = ("stdout", "stderr")) -> None
             file = BackgroundFile(stream.fileno())
         except (OSError, ValueError):  # The stream has no file, or is closed.
             continue
+        file.name = f"<{name}>"
         setattr(sys, name, io.TextIOWrapper(file, stream.encoding, "backslashreplace", write_through=True))
         atexit.register(file.finish)
 
 
 class BackgroundFile(io.RawIOBase):
-    """A file whose writes never block. While its queue is full, it drops and counts new writes."""
+    """A file whose writes do not wait for its reader. While its queue is full, it drops and counts new writes."""
+
+    name = ""
 
     def __init__(self, descriptor: int) -> None:
         super().__init__()
@@ -66,7 +72,10 @@ class BackgroundFile(io.RawIOBase):
     def write(self, part: "ReadableBuffer", /) -> int:
         """Queue the bytes, or drop them if the queue is full. Either way they are reported as written."""
         text = bytes(part)
-        if self._waiting.qsize() >= _WAITING_COUNT:
+        if not self._thread.is_alive():  # This is a forked child, or the very end of the process.
+            self._write_now(text)
+            return len(text)
+        if not self._has_room():
             self._dropped_count += 1
             return len(text)
         if self._dropped_count:
@@ -77,6 +86,14 @@ class BackgroundFile(io.RawIOBase):
         self._waiting.put(text)
         return len(text)
 
+    def _has_room(self) -> bool:
+        """Return whether to queue a write. A burst can outrun the thread even if the reader is fast."""
+        if not self._dropped_count:
+            if self._waiting.qsize() < _WAITING_COUNT:
+                return True
+            time.sleep(_CATCH_UP_SECONDS)
+        return self._waiting.qsize() <= _ROOM_COUNT
+
     def finish(self) -> None:
         """Wait briefly for the queued output to be written."""
         self._waiting.put(None)
@@ -85,13 +102,16 @@ class BackgroundFile(io.RawIOBase):
     def _write_waiting(self) -> None:
         """Write queued output in order until finish() is called. Runs on the background thread."""
         while (text := self._waiting.get()) is not None:
-            while text:
-                try:
-                    written_count = os.write(self._descriptor, text)
-                    text = text[written_count:]
-                except BlockingIOError:
-                    # Another process that shares the file has made it non-blocking.
-                    time.sleep(_PAUSE_SECONDS)
-                except OSError:
-                    # The reader has exited or the disk is full. Neither may affect the writers.
-                    break
+            self._write_now(text)
+
+    def _write_now(self, text: bytes) -> None:
+        while text:
+            try:
+                written_count = os.write(self._descriptor, text)
+                text = text[written_count:]
+            except BlockingIOError:
+                # Another process that shares the file has made it non-blocking.
+                time.sleep(_PAUSE_SECONDS)
+            except OSError:
+                # The reader has exited or the disk is full. Neither may affect the writers.
+                break

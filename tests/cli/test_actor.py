@@ -218,3 +218,89 @@ def test_a_usage_error_shows_only_the_users_code_and_leaves_nothing_on_disk(run,
     assert code in actor.log.read_text()
     assert actor.log.read_text().count('  File "') == bool(code)
     assert set(os.listdir(tmp_path)) - {"__pycache__"} == modules.keys()
+
+
+APPLICATION = """
+import atexit, gc, logging, logging.config, multiprocessing, os, signal, subprocess, sys
+import pykka
+from redpaxos.actors import Learner
+
+{setup}
+
+class Mailer(pykka.ThreadingActor):
+    def on_start(self):
+        {on_start}
+
+    def on_receive(self, entry):
+        {on_receive}
+        print("handled")
+
+class Orders(Learner):
+    def __init__(self, *arguments):
+        super().__init__(*arguments)
+        self.consume("mail", Mailer.start())
+"""
+
+
+@pytest.fixture
+def application(run, tmp_path):
+    """Return a function that starts a learner with these lines of code, on a log with one entry."""
+    run("a1", group="node")
+    with connect(timeout=DEADLINE_SECONDS) as client:
+        client.propose("soup")
+
+    def start(setup="", on_start="pass", on_receive="pass"):
+        (tmp_path / "shop.py").write_text(APPLICATION.format(setup=setup, on_start=on_start, on_receive=on_receive))
+        return run("shop:Orders", "l1", is_fork=False)
+
+    return start
+
+
+@pytest.mark.parametrize(
+    ("code", "cause"),
+    [
+        ({"on_start": "1 / 0"}, "ZeroDivisionError"),
+        ({"on_start": "1 / 0", "setup": "logging.config.dictConfig({'version': 1})"}, "ZeroDivisionError"),
+        ({"on_start": "1 / 0", "setup": "logging.basicConfig(filename='log', force=True)"}, "ZeroDivisionError"),
+        ({"on_receive": "sys.exit('no database')", "setup": "logging.disable()"}, "SystemExit: no database"),
+    ],
+)
+def test_the_process_ends_with_its_receiver_and_says_why_whatever_the_logging(application, code, cause):
+    learner = application(**code)
+    assert learner.await_end() == 1
+    log = learner.log.read_text()
+    assert f"Mailer, the receiver of consumer mail, has failed with {cause}" in log.splitlines()[-1]
+    assert log.count('shop.py", line') == 1
+
+
+def test_the_application_keeps_its_collector_signals_and_standard_error(application):
+    setup = """
+def settings():
+    child = [sys.executable, "-c", "import signal; print(signal.getsignal(signal.SIGUSR1).name)"]
+    return gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval(), subprocess.check_output(child)
+
+def misbehave():
+    for number in range(5):
+        logging.error("no mail", exc_info=KeyError(number))
+    for _ in range(30_000):
+        sys.stderr.write("noise\\n")
+    child = multiprocessing.get_context("fork").Process(target=lambda: 1 / 0)
+    child.start(), child.join()
+
+class Buffer:
+    def __del__(self, write=os.write):
+        write(2, b"finalized")
+
+cycle = [Buffer()]
+cycle.append(cycle)
+atexit.register(globals().pop, "cycle")
+gc.set_threshold(500, 5, 5)
+signal.signal(signal.SIGHUP, lambda *_: print("reloads", settings()))
+"""
+    learner = application(setup, on_receive="misbehave()")
+    eventually(lambda: "handled" in learner.out.read_text())
+    learner.process.send_signal(signal.SIGHUP)
+    eventually(lambda: "reloads ((500, 5, 5), 0, 0.005, b'SIG_DFL\\n')" in learner.out.read_text())
+    assert learner.end(signal.SIGTERM) == 0
+    log = learner.log.read_text()
+    assert [log.count(text) for text in ("KeyError", "noise", "ZeroDivisionError", "finalized")] == [5, 30_000, 1, 1]

@@ -43,7 +43,8 @@ def actor() -> None:
     type=Seconds(),
     default=5.0,
     show_default=True,
-    help="How long to wait at shutdown for the actors to finish their messages and hooks.",
+    help="How long to wait at shutdown for the actors to finish their messages and hooks."
+    " One actor delays the next by at most half of the remaining time.",
 )
 def run(
     *,
@@ -82,7 +83,7 @@ def run(
     write_in_background(("stderr",))
     if isinstance(sys.stdout, io.TextIOWrapper):
         sys.stdout.reconfigure(line_buffering=True)
-    foreground.start_log(node_name, cluster.name, log_format, log_level)
-    process = ActorProcess(gathered_options(node_name, cluster, options), stop_timeout)
+    handler = foreground.start_log(node_name, cluster.name, log_format, log_level)
+    process = ActorProcess(gathered_options(node_name, cluster, options), stop_timeout, handler)
     process.run(kind, as_json=as_json or log_format == "json")
     return ExitCode.DONE

@@ -3,6 +3,7 @@
 With --check, it reports whether one node is healthy.
 """
 
+from contextlib import suppress
 from typing import TYPE_CHECKING
 
 import click
@@ -12,11 +13,12 @@ from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Text, env_option
 from redpaxos.cli.output import Part, print_json, print_line
 from redpaxos.cli.repeated import CheckedCommand
-from redpaxos.errors import CHECK_NAME_AND_SECRET
+from redpaxos.errors import CHECK_NAME_AND_SECRET, RedpaxosError
 
 if TYPE_CHECKING:
     from redpaxos.admin.health import Health, NodeWarning
     from redpaxos.admin.status import ClusterStatus
+    from redpaxos.client import Client
 
 # How long --check waits for the node itself.
 _CHECK_SECONDS = 3.0
@@ -93,6 +95,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
             # status() waits only briefly for nodes that neither vote nor lead.
             health = Health(client.reports(timeout=timeout))
         waiting = waiting_stores(client, _WAITING_SECONDS)
+        parked = [] if as_json else _parked_lines(client, health, timeout)
     of_cluster = waiting_warnings(health, waiting) + replica_warnings(health)
     advice = priority_advice(health)
     if as_json:
@@ -128,7 +131,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         print_line(copies_line(health))
         print_line("versions: " + ", ".join(f"{report.node} has 0.{report.release}" for report in health.reports))
         print_line(health.release_line())
-        for line in health.absences(waiting):
+        for line in health.absences(waiting) + parked:
             print_line((line, "yellow"))
         if advice:
             print_line(f"advice: {advice}")
@@ -139,6 +142,20 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
     if not health.healthy and not is_verdict_printed:
         say(f"cluster {cluster.name}: {health.line}")
     return ExitCode.DONE if health.healthy else ExitCode.NOT_DONE
+
+
+def _parked_lines(client: "Client", health: "Health", timeout: float) -> list[str]:
+    """Name the oldest parked stream of each consumer. The nodes' reports only count those streams."""
+    consumers = []
+    if health.healthy and any(warning.kind == "consumer_parked" for warning in health.early_warnings()):
+        with suppress(RedpaxosError):  # The warning still names the consumers.
+            consumers = client.consumers(timeout=timeout)
+    return [
+        f"consumer {consumer.name} has parked the stream {first.stream!r} at revision {first.revision}"
+        + (f", and {len(consumer.parked) - 1} more" if consumer.parked[1:] else "")
+        for consumer in consumers
+        for first in consumer.parked[:1]
+    ]
 
 
 def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) -> int:

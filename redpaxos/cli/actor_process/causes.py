@@ -1,0 +1,65 @@
+"""Say why the process fails, however the user's code has configured logging."""
+
+import logging
+from collections import deque
+from traceback import format_exception_only
+from types import TracebackType
+
+from redpaxos.actors.failures import Failure
+from redpaxos.actors.workers import ActorWorker
+
+_log = logging.getLogger("redpaxos")
+
+# An application may replace failed actors indefinitely, so only this many failures are kept.
+_KEPT_COUNT = 20
+
+
+class Causes:
+    """The exceptions that have stopped actors of this process, as texts that keep no object alive."""
+
+    def __init__(self, handler: logging.Handler) -> None:
+        """`handler` is the command's own, which writes to standard error."""
+        self._handler = handler
+        # Each actor's URN and exception.
+        self._summaries: deque[tuple[str, str]] = deque(maxlen=_KEPT_COUNT)
+        self._unshown: deque[logging.LogRecord] = deque(maxlen=_KEPT_COUNT)
+
+    def note(self, failure: Failure) -> None:
+        """Remember an exception that has stopped an actor."""
+        if not failure.is_fatal:
+            return
+        error = failure.error
+        self._summaries.append((failure.actor.actor_urn, format_exception_only(error)[0].strip()))
+        # Pykka logs no traceback for a SystemExit.
+        if not (isinstance(error, Exception) and self._is_shown(logging.getLogger("pykka"))):
+            self._unshown.append(
+                _record(f"{failure.actor.actor_class.__name__} has failed", error, error.__traceback__)
+            )
+
+    def log(self, problem: str, error: BaseException, frames: TracebackType | None) -> None:
+        """Log the traceback of a failed import or constructor."""
+        _log.error("%s", problem, exc_info=(type(error), error, frames), extra={"event": "failed"})
+        if not self._is_shown(_log):
+            self._unshown.append(_record(problem, error, frames))
+
+    def show(self) -> None:
+        """Write the tracebacks that have not reached standard error."""
+        while self._unshown:
+            self._handler.handle(self._unshown.popleft())
+
+    def describe(self, orphan: ActorWorker) -> str:
+        """Return how the receiver of this worker has ended."""
+        receiver = orphan.receiver
+        summary = next((text for urn, text in tuple(self._summaries) if urn == receiver.actor_urn), "")
+        end = f"has failed with {summary}" if summary else "has stopped"
+        return f"{receiver.actor_class.__name__}, the receiver of consumer {orphan.consumer.name}, {end}"
+
+    def _is_shown(self, log: logging.Logger) -> bool:
+        return log.isEnabledFor(logging.ERROR) and log.propagate and self._handler in logging.root.handlers
+
+
+def _record(problem: str, error: BaseException, frames: TracebackType | None) -> logging.LogRecord:
+    record = logging.LogRecord(_log.name, logging.ERROR, "", 0, "%s", (problem,), None)
+    record.exc_text = logging.Formatter().formatException((type(error), error, frames))
+    record.event = "failed"
+    return record
