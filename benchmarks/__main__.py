@@ -20,6 +20,7 @@ from benchmarks.failover import Plan as Failover
 from benchmarks.links import enter_own_network
 from benchmarks.log.comparison import Plan as Log
 from benchmarks.log.comparison import actors_table, log_table, run_actors, run_log
+from benchmarks.log.learners import learners_table
 from benchmarks.peers.plan import PLANS, Plan
 from benchmarks.peers.running import run_plan
 from benchmarks.peers.tables import picture, tables
@@ -403,6 +404,14 @@ def actors(*, rounds: int, seconds: float, json_path: Path | None, data_dir: Pat
     write_json(outcome, json_path or _RESULTS / "actors.json")
     console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
     click.echo(f"\n{actors_table(outcome)}")
+
+
+@main.command()
+@click.option("--rounds", default=7, show_default=True, type=click.IntRange(1), help="How many rounds.")
+@click.option("--entries", default=20_000, show_default=True, type=click.IntRange(1), help="Entries in each round.")
+def learners(*, rounds: int, entries: int) -> None:
+    """Compare the CPU time of a learner that feeds an actor with subscribe(), and with consume()."""
+    click.echo(learners_table(rounds, entries))
 
 
 @main.command()

@@ -14,6 +14,7 @@ documents     a realistic value
 redpaxos_log  the three systems
 jetstream
 streams
-subscriber    a learner that feeds a Pykka actor
+subscriber    learners that feed a Pykka actor
+learners      compares their CPU time
 comparison    the rounds, and their table
 """

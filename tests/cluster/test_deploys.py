@@ -1,0 +1,122 @@
+"""Two learner processes send an email for each published order, under retention, with ACLs and signed messages."""
+
+import json
+import subprocess
+from collections import defaultdict
+from contextlib import ExitStack
+
+import pytest
+import redis
+
+import redpaxos
+from redpaxos.actors import Acceptor, Proposer
+from tests.helpers.cluster import ACTORS, DEADLINE_SECONDS, Cluster, eventually
+from tests.helpers.mail import Orders
+from tests.helpers.member_changes import run
+
+STREAM_COUNT = 50
+SECRET = "long enough for everybody"
+
+
+@pytest.fixture(autouse=True)
+def outbox(tmp_path, monkeypatch):
+    monkeypatch.setenv("OUTBOX", str(tmp_path / "outbox"))
+    (tmp_path / "outbox").touch()
+    return tmp_path / "outbox"
+
+
+class Shop(ExitStack):
+    """Six plain actors, and the learners m0 and m1. Each has its own Redis user from the manual's script."""
+
+    def __init__(self, server, directory, root):
+        super().__init__()
+        self.cluster = self.enter_context(Cluster(server, directory, layout=ACTORS))
+        self.cluster.configure(retention_entries=100, snapshot_bytes=20_000, kept_log_bytes=20_000)
+        self._redis = self.enter_context(redis.Redis.from_url(server.unix_url))
+        script = ["sh", root / "docs/deploy/acl.sh", "--prefix", "u-", "test", *self.cluster.roles, "m0", "m1"]
+        for line in subprocess.check_output(script, cwd=directory, text=True).splitlines():
+            server.cli("ACL", "SETUSER", *line.split()[1:])
+        self.client = self.enter_context(
+            redpaxos.connect(server.unix_url, cluster="test", secret=SECRET.encode(), timeout=DEADLINE_SECONDS)
+        )
+        self.mail = self.client.consumer("mail")
+
+    def start(self, name, *options):
+        kind = "tests.helpers.mail:Orders" if name.startswith("m") else ""
+        login = ("--credentials-file", str(self.cluster.directory / f"u-{name}.login"))
+        self.cluster.start(name, roles=kind, options=(*login, "--stop-timeout", "50", *options))
+
+    def await_workers(self):
+        pids = {str(self.cluster.pid(name)) for name in ("m0", "m1")}
+        eventually(lambda: {worker.rpartition(":")[2] for worker in self.mail.status().workers} == pids)
+
+    def publish(self, numbers):
+        pipeline = self._redis.pipeline(transaction=False)
+        for number in numbers:
+            order = {"id": str(number), "stream": f"order/{number % STREAM_COUNT}", "value": {"to": number}}
+            pipeline.publish("redpaxos:test:propose", json.dumps(order))
+        pipeline.execute()
+
+    def confirm(self, numbers, end_revision):
+        """Publish these orders again until they are chosen, as a publisher must."""
+        eventually(lambda: self.client.end_revision(needs_quorum=True) == end_revision or bool(self.publish(numbers)))
+
+
+@pytest.fixture
+def shop(server, tmp_path, monkeypatch, request):
+    (tmp_path / "secret").write_text(SECRET)
+    monkeypatch.setenv("REDPAXOS_SECRET_FILE", str(tmp_path / "secret"))
+    with Shop(server, tmp_path, request.config.rootpath) as shop:
+        for name in shop.cluster.roles:
+            shop.start(name)
+        yield shop
+
+
+def check_order(emails):
+    """Require that no stream skips a version. After a kill, a stream may continue from an earlier one."""
+    last = defaultdict(int)
+    for stream, version, _ in emails:
+        assert int(version) <= last[stream] + 1
+        last[stream] = int(version)
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+@pytest.mark.needs("openssl")
+@pytest.mark.parametrize("round_count", [2, pytest.param(10, marks=pytest.mark.prove)])
+@pytest.mark.parametrize("kills", [False, True], ids=["deploys", "kills"])
+def test_no_order_is_lost_and_a_deploy_repeats_none(shop, outbox, monkeypatch, kills, round_count):
+    def emails():
+        return [line.split() for line in outbox.read_text().split("\n")[:-1]]
+
+    monkeypatch.setenv("MAIL_TTL", "4" if kills else "60")
+    shop.start("m0"), shop.start("m1")
+    for turn in range(round_count):
+        shop.await_workers()
+        name, numbers, sent_bytes = f"m{turn % 2}", range(1000 * turn, 1000 * (turn + 1)), outbox.stat().st_size
+        shop.publish(numbers)
+        eventually(lambda before=sent_bytes: outbox.stat().st_size > before)
+        if kills:
+            shop.cluster.kill(name)
+        else:
+            assert shop.cluster.terminate(name) == 0
+        shop.start(name)
+        shop.confirm(numbers, numbers.stop + 1)
+    shop.client.stream("order/bad").append({}, {"to": "held"})
+    shop.client.stream("order/0").append({"to": "last"})
+    expected = {*map(str, range(1000 * round_count)), "last"}
+    eventually(lambda: {to for _, _, to in emails()} == expected, 200)
+    assert kills or len(emails()) == len(expected)
+    check_order(emails())
+    eventually(lambda: "consumer mail has parked the stream 'order/bad'" in run(shop.cluster, "status")[1])
+    eventually(lambda: shop.client.first_revision() > 1000)
+    assert shop.cluster.ended() == {}
+
+
+def test_the_same_class_runs_on_fakeredis(redpaxos_network, redpaxos_actor_errors, outbox):
+    for kind in (Acceptor, Proposer, Orders):
+        kind.start(redpaxos_network, 1, [1])
+    redpaxos_network.leader()
+    redpaxos_network.publish({"stream": "order/1", "value": {"to": "ann"}})
+    eventually(lambda: outbox.read_text() == "order/1 1 ann\n")
