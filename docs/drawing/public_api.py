@@ -11,13 +11,10 @@ class Page(NamedTuple):
     module: str
     topic: str
     names: str = ""
-    shows_members: bool = True
     shows_docstring: bool = True
 
     def members(self) -> dict[str, Any]:
         """Return the classes and functions on the page, by name."""
-        if not self.shows_members:
-            return {}
         module = import_module(self.module)
         defined = [
             name
@@ -72,7 +69,7 @@ API_PAGES = (
         "Message Prepare Promise Accept Accepted Nack Decided",
         shows_docstring=False,
     ),
-    Page("redpaxos.textbook", "Textbook Paxos", shows_members=False),
+    Page("redpaxos.textbook", "Textbook Paxos", "memory_network Acceptor Proposer Learner"),
     Page("redpaxos.node", "Embedded nodes", "NodeOptions Node NodeConfig disk_stores", shows_docstring=False),
     Page("redpaxos.transport.custom", "Transport interface", "PubSub", shows_docstring=False),
     Page("redpaxos.transport.open", "Opening a transport", "open_transport", shows_docstring=False),

@@ -1,6 +1,7 @@
 """Keep the module names of 0.11 importable. Pickles and saved simulation plans contain them."""
 
 import sys
+from functools import cache
 from importlib import import_module
 from importlib.machinery import ModuleSpec
 from types import ModuleType
@@ -39,6 +40,7 @@ class _FormerPaths:
         sys.modules[module.__name__] = import_module(module.__spec__.loader_state)
 
 
+@cache
 def install() -> None:
-    """Make the former names importable."""
+    """Make the former names importable; idempotent. Each package that has lost modules calls this."""
     sys.meta_path.insert(0, _FormerPaths())

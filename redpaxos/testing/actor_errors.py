@@ -1,7 +1,12 @@
-"""Collect the exceptions of a test's actors, for the pytest plugin."""
+"""Collect the exceptions of a test's actors, for the fixtures.
+
+Each such test gets a plugin of its own, so that other tests run with no hook of redpaxos.
+"""
 
 import traceback
 from contextlib import ExitStack
+
+import pytest
 
 from redpaxos.actors.failures import Failure, observing
 
@@ -9,7 +14,7 @@ _SHOWN_COUNT = 10
 
 
 class ActorErrors(ExitStack):
-    """The exceptions from a test's setup until close()."""
+    """The exceptions of one test, until its last fixture has ended."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -21,14 +26,25 @@ class ActorErrors(ExitStack):
         self._texts: dict[tuple[str, str], str] = {}
         self.enter_context(observing(self._add))
 
-    def raise_first(self) -> None:
+    @pytest.hookimpl(tryfirst=True)
+    def pytest_runtest_makereport(self, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
+        """Fail a strict test, and show the exceptions in the report of any failed test."""
+        if call.when == "teardown":
+            self.close()
+        if call.when != "setup" and self.errors:
+            raised = pytest.CallInfo.from_call(self._raise_first, call.when)
+            call.excinfo = call.excinfo or raised.excinfo
+        if call.excinfo is not None:
+            item.add_report_section(call.when, "exceptions of actors", self._take_tracebacks())
+
+    def _raise_first(self) -> None:
         """Raise the first exception that the test has left in `errors`, and forget the others."""
         if self.errors:
             first = self.errors[0]
             self.errors.clear()
             raise first
 
-    def take_tracebacks(self) -> str:
+    def _take_tracebacks(self) -> str:
         """Return the tracebacks of the first few different exceptions since the last call."""
         texts = list(self._texts.values())
         self._texts = {}
@@ -42,3 +58,15 @@ class ActorErrors(ExitStack):
         if self.is_strict and id(error) not in self._seen:  # An exception may pass through several actors.
             self._seen[id(error)] = error
             self.errors.append(error)
+
+
+def observe_actors(request: pytest.FixtureRequest) -> ActorErrors:
+    """Return the collector of the running test, and start it if necessary."""
+    plugins = request.config.pluginmanager
+    observed: ActorErrors | None = plugins.get_plugin(__name__)
+    if observed is None:
+        observed = ActorErrors()
+        plugins.register(observed, __name__)
+        observed.callback(plugins.unregister, observed)
+    observed.is_strict = "redpaxos_actor_errors" in (request.fixturename, *request.fixturenames)
+    return observed
