@@ -71,6 +71,8 @@ class NodeContext(Struct, frozen=True):
     missing_machines: tuple[str, ...] = ()
     # If the cluster may have abandoned those machines, the slot after their last known call; otherwise 0.
     abandoned_end: int = 0
+    # The `value_bytes` of leaders, each with the time until which it counts (paxos/requests/size_limit.py).
+    leader_limits: dict[int, float] = {}
 
     @property
     def first_number(self) -> int:

@@ -2,7 +2,7 @@
 
 Without the version, the proposer would reject fields that the cluster accepts. Without the erasures, it cannot answer a
 retry. Each request waits at most for the request timeout, so that it is answered even without a quorum. Decrees
-and invalid proposals wait only if they have such a field.
+and invalid proposals wait only if they have such a field, or are too large for this node.
 
 The leader may have subscribed after a request that waited. So a follower answers such a request too, unless it sees the
 outcome in the log. It says `unknown:` only after a timeout, which lets the leader's answer come first.
@@ -14,10 +14,10 @@ from itertools import repeat, takewhile
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.published.parsing import TooEarlyError, check_size, parse_proposal
+from redpaxos.paxos.published.parsing import TooEarlyError, TooLongError, check_size, parse_proposal
 from redpaxos.paxos.releases import FIRST_RELEASE
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
-from redpaxos.paxos.requests.command_checks import rejection_reason
+from redpaxos.paxos.requests.command_checks import rejection_reason, too_large
 from redpaxos.paxos.requests.commands import CommandHandler
 
 
@@ -35,12 +35,14 @@ def is_starting(context: NodeContext, commands: CommandHandler, barrier: Erasure
 
 
 def needs_start(context: NodeContext, payload: bytes) -> bool:
-    """Return whether the answer to this proposal may depend on the cluster version or the erasures."""
+    """Return whether the answer to this proposal may depend on the cluster version, the erasures or the leader."""
     try:
         check_size(payload, context.settings.value_bytes)
         group, command = parse_proposal(payload, context.releases.cluster)
     except MalformedError as error:
-        return isinstance(error, TooEarlyError)
+        return isinstance(error, TooEarlyError | TooLongError)
+    if command and too_large(command, context.settings.value_bytes):
+        return True  # The leader may have a higher limit.
     return group == LOG and not (command and rejection_reason(command, context.settings, allows_headers=True))
 
 

@@ -50,7 +50,10 @@ def test_a_node_with_priority_0_never_campaigns_but_asks_what_is_chosen() -> Non
 
 def test_heartbeats_carry_the_leaders_priority() -> None:
     candidate = Candidate(context(priority=3), 0)
-    assert Send(EVERYONE, Heartbeat(FIRST, 0, 3)) in candidate.handle("p1", Elected(FIRST, 0)).send
+    assert (
+        Send(EVERYONE, Heartbeat(FIRST, 0, 3, value_bytes=1024 * 1024))
+        in candidate.handle("p1", Elected(FIRST, 0)).send
+    )
 
 
 def test_decisions_of_another_node_do_not_count_for_the_leader() -> None:

@@ -1,0 +1,64 @@
+"""No published value is proposed after a final refusal, although the proposers have different limits."""
+
+import pytest
+
+from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.messages.local import Elected, Expired, Following, JsonRequest, Propose
+from redpaxos.paxos.messages.wire import Heartbeat
+from redpaxos.paxos.requests.decrees import DEFERRED, DecreeHandler
+from redpaxos.paxos.requests.size_limit import note_leader_limit
+from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.values import Command
+from redpaxos.storage.memory import MemoryStorage
+from tests.helpers.handlers import lone_command_handler
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, context
+from tests.paxos.requests.command_handlers import leading, new_handler, rejections
+
+LOW = Heartbeat(COMPETING_BALLOT, 0, value_bytes=3)
+HIGH = Heartbeat(COMPETING_BALLOT, 0, value_bytes=100)
+SMALL = Command("", b"1")
+
+
+def published(command):
+    return JsonRequest(command, eager=False, answers=False)
+
+
+def reasons(effects):
+    return [each["reason"][:18] for each in rejections(effects)]
+
+
+@pytest.mark.parametrize("command", [BLUE, GREEN], ids=["with an id", "without"])
+@pytest.mark.parametrize("order", [1, -1], ids=["heard first", "heard later"])
+def test_a_successor_does_not_propose_what_the_leader_has_refused(command, order):
+    handler = new_handler()
+    handler.handle("p1", Following("p2"))
+    for message in (LOW, published(SMALL), published(command))[::order]:
+        handler.handle("p2", message)
+    assert handler.handle("p1", Elected(FIRST, 0)).send_local == (Propose((SMALL,)),)
+
+
+def test_a_successor_uses_its_own_limit_once_the_former_leader_is_no_longer_recent():
+    node = context()
+    handler = lone_command_handler(LOG, node, MemoryStorage("demo", "p1"))
+    handler.handle("p2", LOW)
+    handler.handle("p1", Elected(FIRST, 0))
+    assert reasons(handler.handle("p1", published(BLUE))) == ["unknown: the value"]
+    node.time.milliseconds += 9001
+    assert handler.handle("p1", published(BLUE)).send_local == (Propose((BLUE,)),)
+
+
+def test_a_refusal_is_not_final_if_another_leader_may_choose_the_value():
+    settings = Settings(value_bytes=3)
+    assert reasons(new_handler(settings=settings).handle("p1", published(BLUE))) == ["unknown: the value"]
+    leader = leading(settings=settings)
+    assert reasons(leader.handle("p1", published(BLUE))) == ["the value has 6 by"]
+    leader.handle("p2", HIGH)
+    assert reasons(leader.handle("p1", published(BLUE))) == ["unknown: the value"]
+
+
+def test_a_follower_does_not_propose_a_decree_that_the_leader_has_refused():
+    node = context()
+    handler = DecreeHandler(decree_group("colour"), node, MemoryStorage("demo", "p1"))
+    handler.handle("p1", published(BLUE))
+    note_leader_limit(node, 3)
+    assert handler.handle("p1", Expired(DEFERRED)).send_local == ()
