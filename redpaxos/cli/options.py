@@ -16,6 +16,7 @@ import click
 from click.core import ParameterSource
 
 from redpaxos.errors import NotDoneError
+from redpaxos.support.durations import DefaultTimeout
 from redpaxos.support.text import DURATION_EXAMPLES, parse_duration, trimmed
 
 if TYPE_CHECKING:
@@ -402,7 +403,18 @@ def output_option(command: Command) -> Command:
 
 def timeout_option(default_seconds: float) -> Callable[[Command], Command]:
     """Add --timeout, in seconds."""
-    return env_option("--timeout", type=Seconds(), default=default_seconds, help="How long to wait for a response.")
+    return env_option(
+        "--timeout",
+        type=Seconds(),
+        default=default_seconds,
+        callback=_marking_default,
+        help="How long to wait for a response.",
+    )
+
+
+def _marking_default(context: click.Context, parameter: click.Parameter, seconds: float) -> float:
+    is_default = context.get_parameter_source("timeout") is click.core.ParameterSource.DEFAULT
+    return DefaultTimeout(seconds) if is_default and not context.resilient_parsing else seconds
 
 
 def connect_timeout_option(command: Command) -> Command:

@@ -80,6 +80,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     joins: bool | UnsetType = UNSET
     waits: bool | UnsetType = UNSET
     rejoins: bool | UnsetType = UNSET
+    ephemeral: bool | UnsetType = UNSET
     storage: str | UnsetType = UNSET
     machines: list[str] | str | UnsetType = UNSET
     secret_file: str | UnsetType = UNSET
@@ -171,7 +172,7 @@ def parsed_option(key: str, value: Any) -> Any:
     """Parse the string value of a list or boolean option. Any other value is returned unchanged."""
     if isinstance(value, str) and key in ("members", "roles"):
         return [name.strip() for name in value.split(",")]
-    if isinstance(value, str) and key in ("joins", "waits", "rejoins"):
+    if isinstance(value, str) and key in ("joins", "waits", "rejoins", "ephemeral"):
         return _FLAGS.get(value.strip().lower(), value)  # The type check rejects an unknown word later.
     return value
 
@@ -236,7 +237,9 @@ def _words_of(command: Any) -> tuple[str, ...]:
 
 def timeout_in(options: dict[str, Any], default_seconds: float) -> float:
     """Return the timeout from the options. Raises ConfigurationError unless it is a positive duration."""
-    given = options.get("timeout", default_seconds)
+    if "timeout" not in options:
+        return default_seconds
+    given = options["timeout"]
     seconds = parse_duration(given)
     if not 0 < seconds < math.inf:
         raise ConfigurationError(

@@ -19,7 +19,7 @@ from datetime import timedelta
 from typing import Any, Generic, TypeVar
 
 from redpaxos.errors import RejectedError
-from redpaxos.support.durations import to_seconds
+from redpaxos.support.durations import DefaultTimeout, to_seconds
 from redpaxos.support.threads import OWN_FLAG
 
 T = TypeVar("T")
@@ -27,7 +27,7 @@ T = TypeVar("T")
 FOREVER_SECONDS = 1e9
 """Used instead of infinity, which locks do not accept as a timeout."""
 
-TIMEOUT_SECONDS = 10.0
+TIMEOUT_SECONDS: float = DefaultTimeout(10.0)
 """The default timeout of a call, if neither the call nor its client sets one."""
 
 SLICE_SECONDS = 0.5

@@ -27,6 +27,7 @@ from redpaxos.errors import CLOSED, FORKED, NotDoneError, OutcomeUnknownError, R
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import Codec, Secret
 from redpaxos.paxos.messages.wire import WireMessage
+from redpaxos.rpc.commands import Committed
 from redpaxos.rpc.connection import Response, topic_of
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import (
@@ -42,6 +43,7 @@ from redpaxos.rpc.futures import (
 from redpaxos.rpc.kept import ClientLocks
 from redpaxos.rpc.loop import Work
 from redpaxos.rpc.sessions.closing import CONFIRM_SECONDS, CloseConfirmation
+from redpaxos.support.durations import DefaultTimeout
 from redpaxos.support.threads import start_thread
 from redpaxos.transport.base import HostingTransport, Transport
 
@@ -266,6 +268,14 @@ class ClientThread:
         """Sleep, or let other tasks run. Raises NotDoneError as soon as the client is closed."""
         if wait_for(self._ended, seconds):
             raise NotDoneError(CLOSED)
+
+    def commit(
+        self, group: str, request_id: str, call: Callable[[float], Work[Committed]], seconds: float
+    ) -> Committed:
+        """Run a command. After a temporary refusal, retry it only if the caller has chosen the timeout."""
+        if isinstance(seconds, DefaultTimeout):
+            return self.run(call, seconds)
+        return self.run(self.engine.with_retries, group, request_id, call, seconds)
 
     def require_release(self, release: int, what: str, timeout: float, leaving: tuple[str, ...] = ()) -> None:
         """Wait until the cluster version reaches this release; see LeaderFinder.require_release()."""

@@ -13,3 +13,7 @@ def to_seconds(duration: T | timedelta) -> T | float: ...
 def to_seconds(duration: object) -> object:
     """Return a timedelta as seconds, and anything else unchanged, for the caller to check."""
     return duration.total_seconds() if isinstance(duration, timedelta) else duration
+
+
+class DefaultTimeout(float):
+    """A timeout that no caller has chosen. A write with such a timeout is not retried after a definite refusal."""

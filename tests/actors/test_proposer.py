@@ -105,3 +105,24 @@ def test_an_error_without_a_quorum_names_the_missing_acceptors(network, method):
     with pytest.raises((redpaxos.NotDoneError, redpaxos.OutcomeUnknownError), match="not running: a2, a3") as raised:
         getattr(Proposer.start(network, 1, THREE), method)("blue")
     assert "redpaxos status" not in str(raised.value)
+
+
+def test_only_a_caller_that_has_chosen_a_timeout_waits_for_a_quorum(network, monkeypatch):
+    waits = []
+
+    async def give_up(retries, group, refusal, *_):
+        waits.append(group)
+        raise refusal
+
+    def is_retried(write, **options):
+        waits.clear()
+        with pytest.raises(redpaxos.NotDoneError, match="no quorum"):
+            write("tea", **options)
+        return bool(waits)
+
+    monkeypatch.setattr("redpaxos.rpc.retries.Retries._await_retry", give_up)
+    proposer = Proposer.start(network, 1, THREE, settings={"request_timeout_seconds": 0.02})
+    assert [is_retried(proposer.append), is_retried(proposer.append, timeout=10.0)] == [False, True]
+    for options in ({}, {"timeout": 10.0}, {"env": {"REDPAXOS_TIMEOUT": "10"}}):
+        with redpaxos.connect(transport=network, cluster=network.cluster, **options) as client:
+            assert is_retried(client.propose) == bool(options)
