@@ -24,6 +24,8 @@ def wipe(
     """
     with cluster.connect() as client:
         nodes = client.wipe(history=history, skip_absent=skip_absent, forget=forget, progress=say, timeout=timeout)
-    if not history:
+    if history:
+        say("a new watch can still get the former values from a node's memory: restart the nodes one at a time")
+    else:
         say("the former values of keys remain, including the errors of consumers; --history removes them too")
     print_result({"wiped": nodes}, f"wiped {', '.join(nodes)}; earlier backups keep the values", as_json=as_json)
