@@ -25,6 +25,7 @@ from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
 from redpaxos.errors import RedpaxosError
+from redpaxos.paxos.releases import ID_RELEASE
 from tests.helpers.forks import Fork
 from tests.helpers.releases import Release
 from tests.helpers.servers import RedisServer, freeze
@@ -152,7 +153,7 @@ class Cluster:
             start = partial(Fork, command) if self._forks and not prefix else partial(start_child, program)
             with self.log(node).open("ab") as log:
                 self._processes[node] = start(log.fileno())
-        if settles and is_new and len(self.proposers) > 1:
+        if settles and is_new and not roles and len(self.proposers) > 1:
             self.await_settled()
 
     def await_settled(self) -> None:
@@ -274,8 +275,8 @@ def is_settled(reports, names: Collection[str]) -> bool:
     """Return whether these reports show a settled cluster with all the named nodes."""
     leaders = {report["leader"] for report in reports if "leader" in report}
     are_all_running = {report["node"] for report in reports} >= set(names)
-    # The first releases have no cluster id.
-    have_all_joined = all(report.get("admitted", True) and report.get("cluster_id", True) for report in reports)
+    needs_id = all(report.get("highest_release", 1) >= ID_RELEASE for report in reports)
+    have_all_joined = all(report.get("admitted", True) and (not needs_id or report["cluster_id"]) for report in reports)
     return are_all_running and have_all_joined and len(leaders) == 1 and all(leaders)
 
 

@@ -4,10 +4,14 @@ import uuid
 from collections import Counter
 
 import pytest
+from msgspec.structs import replace
 
 from redpaxos.machine import read
 from redpaxos.simulation import Simulate
-from tests.simulation.classes.running import SITUATIONS, run
+from redpaxos.simulation.scenarios.plan import Fault
+from tests.simulation.classes.books import FirstBook, SecondBook
+from tests.simulation.classes.plans import Deployment, draw
+from tests.simulation.classes.running import SITUATIONS, ClassSimulation, run
 
 
 @pytest.mark.slow
@@ -27,8 +31,13 @@ def test_a_changed_class_may_replay_old_calls_to_a_different_state_until_the_con
 
 
 @pytest.mark.slow
-def test_a_node_whose_class_changed_before_the_conversion_recovers_with_its_previous_version():
-    result = run(643682988)
+def test_a_node_whose_class_changed_before_the_conversion_recovers_with_its_previous_version(monkeypatch):
+    """n1 saves a snapshot of the old state with the second version, which the first version then cannot load."""
+    monkeypatch.setattr(ClassSimulation, "may_deploy", lambda _: True)
+    plan, _ = draw(643682988)
+    upgrade_of_n1, *later_upgrades = plan.faults[:3]
+    plan = replace(plan, faults=(upgrade_of_n1, Fault(0.5, "stop", ("n1",), seconds=0.0), *later_upgrades))
+    result = ClassSimulation(plan, [Deployment(0.38, "n1", SecondBook), Deployment(0.5, "n1", FirstBook)]).run()
     assert result.violation is None, result.report()
     assert result.fired["deployment reverted"]
 

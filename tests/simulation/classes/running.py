@@ -53,8 +53,11 @@ class ClassSimulation(Simulation):
     def _book(self):
         return self.invariants.group(LOG).reference.machines[BOOK]
 
+    def may_deploy(self) -> bool:
+        return self._is_new_cluster or not self._book.takes_calls
+
     def _deploy(self, deployment: Deployment) -> None:
-        if self._is_new_cluster or not self._book.takes_calls:
+        if self.may_deploy():
             self._previous_machines[deployment.node] = self.nodes[deployment.node].machines
             self.nodes[deployment.node].machines = tuple(_machines(deployment.version).items())
             if deployment.version is not FirstBook:
