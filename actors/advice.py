@@ -10,7 +10,8 @@ _NEW_NAME = "start the actor under a new name, with an empty data_dir"
 _NEW_ACCEPTOR = "start the acceptor on an empty data_dir with waits=True, and run redpaxos member replace NAME"
 _NAME_IS_TAKEN = (
     "another actor has or had this name, and the others remember its state. Give this actor a new name. To run under "
-    "one name repeatedly, pass the same data_dir from the first start on"
+    "one name repeatedly, pass the same data_dir from the first start on. If the earlier data_dir is gone, a copy of "
+    "the log may be lost: check `redpaxos status`. If this actor's files never last, pass ephemeral=True"
 )
 _VOTES_ARE_MISSING = (
     "another acceptor has or had this name, and this one lacks its promises and votes. Pass the data_dir that it had "
@@ -73,7 +74,11 @@ def _with_flags(part: Remedy | Option, role: str) -> str:
     """Return a node's own advice, unless that is to replace a member and the actor is no acceptor."""
     if isinstance(part, Option) or part is Remedy.MATCH_CLUSTER or role == "acceptor":
         return part
-    return _advice(part, is_acceptor=False).replace("data_dir", Option.DATA_DIR)
+    return (
+        _advice(part, is_acceptor=False)
+        .replace("data_dir", Option.DATA_DIR)
+        .replace("ephemeral=True", Option.EPHEMERAL)
+    )
 
 
 def _advice(remedy: Remedy, *, is_acceptor: bool) -> str:
@@ -83,7 +88,7 @@ def _advice(remedy: Remedy, *, is_acceptor: bool) -> str:
             return replacement
         case Remedy.REJOIN:
             return f"Do not reuse the store; {replacement}"
-        case Remedy.FIND_STORE:
+        case Remedy.FIND_STORE | Remedy.FIND_LOG:
             return _VOTES_ARE_MISSING if is_acceptor else _NAME_IS_TAKEN
         case Remedy.BECOME_MEMBER:
             return "to join a running cluster, pass waits=True; otherwise correct its name or `acceptors`"

@@ -4,14 +4,14 @@
 #   docker compose -f docker/actors.yaml exec redis redis-cli PUBLISH redpaxos:actors:propose '{"value": "blue"}'
 #   docker compose -f docker/actors.yaml exec l1 redpaxos log show --node l1
 #
-# Each service takes its image, volume, health check and hardening from roles.yaml. docs/deployment.md shows how to run
-# your own subclass, and how to replace a lost volume.
+# Each plain actor takes its image, volume, health check and hardening from roles.yaml. docs/deployment.md shows how to
+# run your own subclass, and how to replace a lost volume.
 name: redpaxos-actors
 
 x-actor: &actor
   # This is longer than --stop-timeout, so that a process with a hung actor still closes its store.
   stop_grace_period: 15s
-  environment:
+  environment: &environment
     REDPAXOS_CLUSTER: actors
     # After bootstrap, set the ID from `redpaxos status`, so that empty volumes cannot start a second cluster.
     # The empty value overrides an ID in roles.yaml, which belongs to another cluster.
@@ -53,6 +53,21 @@ services:
     <<: *actor
     extends: {file: roles.yaml, service: l1}
     command: [actor, run, learner, l1]
+
+  # Your own subclass. It starts only if you name it, and its files are in the container's own layer.
+  shop:
+    profiles: [shop]
+    image: shop
+    pull_policy: never
+    command: [actor, run, "shop:Orders", shop, --ephemeral]
+    environment:
+      <<: *environment
+      REDPAXOS_MEMBERS: a1,a2,a3
+      REDPAXOS_REDIS: redis://redis:6379
+    cap_drop: [ALL]
+    security_opt: ["no-new-privileges:true"]
+    restart: unless-stopped
+    stop_grace_period: 15s
 
 # `extends` does not bring along the volumes and secrets that a service names.
 volumes:

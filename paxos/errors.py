@@ -42,6 +42,11 @@ class Remedy(StrEnum):
         "check its --data-dir, and that no other cluster has this name. "
         f"If its disk is gone, it may have forgotten promises: then {REPLACE}"
     )
+    # For a proposer or learner that is not a member.
+    FIND_LOG = (
+        "check its --data-dir, and that no other cluster has this name. If its disk is gone, a copy of the log may be "
+        "lost: check `redpaxos status`, and give the node a new name. If its files never last, pass --ephemeral"
+    )
     BECOME_MEMBER = "to bootstrap a cluster, correct its name or --members; to join a cluster, add --waits"
     MATCH_CLUSTER = "give each node its own directory"
 
@@ -51,6 +56,7 @@ class Option(StrEnum):
 
     CLUSTER_ID = "--cluster-id"
     DATA_DIR = "--data-dir"
+    EPHEMERAL = "--ephemeral"
     HTTP = "--http"
     JOINS = "--joins"
     MEMBERS = "--members"

@@ -75,12 +75,13 @@ heartbeats="&redpaxos:heartbeat:*"
 answers="&redpaxos:$cluster:chosen &redpaxos:$cluster:rejected &redpaxos:$cluster:reply:*"
 
 # Add the node or application $1, which publishes as a client and as the sender $2, and on the channels $3.
+# With --ephemeral, that sender has a suffix.
 participant() {
     if [ -n "$own_channels" ]; then
         publish=$internal
         subscribe="resetchannels +subscribe $internal &redpaxos:$cluster:* $heartbeats"
     else
-        publish="${2:+$internal:from:$2 }$internal:from:client-*"
+        publish="${2:+$internal:from:$2 $internal:from:$2.eph-* }$internal:from:client-*"
         # Redis allows only the patterns that an ACL lists literally, and a client's pattern contains a random name.
         subscribe="+subscribe +psubscribe allchannels"
     fi

@@ -28,7 +28,12 @@ groups:
         expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) > 0 and count by (job) (redpaxos_complete_copies) >= count by (job) (redpaxos_release)
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "Old votes are deleted, and too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner with a data directory, and replace no node until it is ready."}
+        annotations: {summary: "Old votes are deleted, and too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner with a data directory, and replace no node until it is ready. If no node has one, only an old disk or a backup helps: run `redpaxos status`."}
+      - alert: RedpaxosReplicaAbsent
+        expr: (max by (job, replica) (redpaxos_replica_expected) unless max by (job, replica) (redpaxos_replica_running)) and on (job) min by (job) (redpaxos_release) >= 12
+        for: 10m
+        labels: {severity: warning}
+        annotations: {summary: "{{ $labels.replica }} has a copy of the log, but is down or not scraped. Start it on its disk, or run `redpaxos actor retire`."}
       - alert: RedpaxosVotesKept
         expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) == 0 and count by (job) (redpaxos_complete_copies) >= count by (job) (redpaxos_release)
         for: 10m

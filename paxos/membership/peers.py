@@ -21,6 +21,7 @@ from redpaxos.paxos.effects import CLIENT_PREFIX, EVERYONE, Send
 from redpaxos.paxos.errors import Diagnosis, MalformedError, PaxosError, Remedy
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE, should_remember_store
+from redpaxos.paxos.membership.ephemeral import KEPT_COUNT, is_ephemeral
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.id_proof import IdProof
 from redpaxos.paxos.messages.codec import Envelope
@@ -293,6 +294,7 @@ class Peers(RefusalNotes):
         # The offer is the highest release to which the sender would upgrade. Only a checked frame can correct it here.
         if envelope.offer != self._releases.offered.get(envelope.source):
             self._passed.clear()
+            self._forget_old_ephemerals()
         self._releases.offered[envelope.source] = envelope.offer
         if known is None:
             records = self._register_store(store, envelope)
@@ -303,6 +305,14 @@ class Peers(RefusalNotes):
         if brings_id or envelope.release > self._releases.cluster:
             return self._follow(envelope)
         return ()
+
+    def _forget_old_ephemerals(self) -> None:
+        """Bound what this actor knows of ephemeral nodes, because each deploy brings new names."""
+        names = [node for node in self._releases.offered if is_ephemeral(node) and node != self._node]
+        for node in names[:-KEPT_COUNT]:
+            del self._releases.offered[node]
+            self.known.pop(f"{node}/log", None)
+            self._passed.passed_counts.pop(node, None)
 
     def _follow(self, envelope: Envelope) -> tuple[PeerStore, ...]:
         """Adopt the cluster version and cluster id from a frame. A sender includes them only once they are decided."""
@@ -407,7 +417,8 @@ class Peers(RefusalNotes):
         self._rejected_by |= {source} & members
         is_unadmitted = self._store == ACCEPTOR_STORE and not StoreFacts(self._store_reader).is_admitted
         if is_unadmitted or not self._quorum.prepared(members - self._rejected_by):
-            raise PeerStoreMismatchError(Diagnosis(f"node {self._node} {warning}: ", Remedy.FIND_STORE))
+            remedy = Remedy.FIND_STORE if self._store == ACCEPTOR_STORE or self._node in members else Remedy.FIND_LOG
+            raise PeerStoreMismatchError(Diagnosis(f"node {self._node} {warning}: ", remedy))
         # A quorum still accepts this store.
         # The others may have seen an empty disk under this name, or run on another cluster's directory.
         return warning
@@ -450,6 +461,8 @@ class Peers(RefusalNotes):
         if envelope.source != self._node and not should_remember_store(envelope.store, messages, self._store):
             return ()
         self.known[store] = envelope.store_id
+        if is_ephemeral(envelope.source):
+            return ()
         if envelope.source != self._node:
             # On disk another node's store is keyed by member id, so that a reused name can get a new record.
             store = f"{self._membership.member_id_of(envelope.source)}/{envelope.store}"

@@ -20,6 +20,7 @@ from msgspec import Meta, Struct
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import PROPOSERS, Effects, Send
+from redpaxos.paxos.membership.ephemeral import is_ephemeral
 from redpaxos.paxos.messages.wire import AskReport, Report
 from redpaxos.paxos.storage.reader import StoreReader
 
@@ -139,7 +140,9 @@ class RetentionPoll:
         """Return the other members, the nodes from which a message has arrived, and the former leaders."""
         stores = self._store_reader.peer_stores()
         leaders = (name.removesuffix(_LOG_STORE) for name in stores if _is_log_store(name))
-        return sorted({*self._context.quorum.members, *self._context.releases.offered, *leaders} - {self._context.node})
+        # Most ephemeral nodes are gone. One that runs and can lead answers the request to all proposers.
+        heard = (node for node in self._context.releases.offered if not is_ephemeral(node))
+        return sorted({*self._context.quorum.members, *heard, *leaders} - {self._context.node})
 
 
 def _is_log_store(name: str) -> bool:

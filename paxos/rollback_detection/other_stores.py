@@ -9,6 +9,7 @@ from typing import NamedTuple
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, merge_effects, sending, sending_local
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
+from redpaxos.paxos.membership.ephemeral import KEPT_COUNT, is_ephemeral
 from redpaxos.paxos.messages.local import Suspected
 from redpaxos.paxos.messages.rollback_detection import CheckMarks, MarksChecked
 from redpaxos.paxos.rollback_detection.witness import Witness
@@ -39,6 +40,9 @@ class OtherStores:
     def witness(self, name: str) -> Witness:
         """Return the witness for the store with this full name, creating it if necessary."""
         if name not in self.witnesses:
+            ephemeral = [each for each, witness in self.witnesses.items() if is_ephemeral(witness.node)]
+            for oldest in ephemeral[:-KEPT_COUNT]:
+                del self.witnesses[oldest]
             self.witnesses[name] = Witness(name)
         return self.witnesses[name]
 

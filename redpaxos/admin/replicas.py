@@ -6,6 +6,7 @@ votes are deleted. paxos/replica/copies.py applies the same rule before any vote
 
 from redpaxos.admin.health import Health, NodeWarning
 from redpaxos.admin.report import Report
+from redpaxos.paxos.membership.ephemeral import is_ephemeral
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.releases import MEDIUM_RELEASE
 
@@ -34,7 +35,17 @@ def copies_line(health: Health) -> str:
 
 
 def replica_warnings(health: Health) -> list[NodeWarning]:
-    """Return at most one warning. `health` needs the reports of all nodes, including non-members."""
+    """Return the warnings about copies. `health` needs the reports of all nodes, including non-members."""
+    advice = "start it on its disk, or if that disk is gone, run redpaxos actor retire"
+    absent = [
+        NodeWarning(name, "replica_absent", f"it has a copy of the log, but does not respond: {advice} {name}")
+        for name in health.absent_replicas
+    ]
+    return _count_warnings(health) + absent
+
+
+def _count_warnings(health: Health) -> list[NodeWarning]:
+    """Return at most one warning about the number of copies."""
     acceptors = [report for report in health.reports if report.actors == ("acceptor",) and not report.runs_in_memory]
     if not acceptors:
         return []
@@ -56,6 +67,8 @@ def replica_warnings(health: Health) -> list[NodeWarning]:
 
 def _shortage(health: Health) -> str:
     """Describe the copies that exist, the replicas that do not count, and the remedy."""
+    if lost := health.lost_entries():
+        return lost
     copies = complete_copies(health)
     others = [report for report in health.reports if report.has_state is not None and report.node not in copies]
     notes = [f"; {report.node} {_why_no_copy(report)}" for report in others]
@@ -68,6 +81,8 @@ def _shortage(health: Health) -> str:
 def _why_no_copy(report: Report) -> str:
     if report.missing_machines:
         return "lacks a state machine"
+    if is_ephemeral(report.node):
+        return "is ephemeral"
     return "runs in memory" if report.runs_in_memory else "is catching up"
 
 

@@ -94,6 +94,7 @@ class Monitor:
         # The kinds of warning that were logged and have not ended. Each is logged once, and again when it ends.
         self._logged_kinds: set[str] = set()
         self._without_acceptor = ""  # The last finding about members without an acceptor, which is logged once.
+        self._lost_entries = ""  # Likewise.
         self._progress_log = ProgressLog()
         self._stopped = threading.Event()
         self._thread = make_thread("redpaxos-monitor", self._watch)
@@ -176,6 +177,10 @@ class Monitor:
         if found and found != self._without_acceptor:
             _log.warning("node %s: %s", self.name, found, extra={"event": "no_acceptor"})
         self._without_acceptor = found
+        lost = health.lost_entries()
+        if lost and lost != self._lost_entries:
+            _log.warning("node %s: %s", self.name, lost, extra={"event": "entries_lost"})
+        self._lost_entries = lost
         self._was_healthy = health.healthy and not found and not self._compared_warnings
 
     def is_wide_look(self, check_count: int) -> bool:

@@ -1,6 +1,7 @@
 """Two learner processes send an email for each published order, under retention, with ACLs and signed messages."""
 
 import json
+import shutil
 import subprocess
 from collections import defaultdict
 from contextlib import ExitStack
@@ -10,6 +11,7 @@ import redis
 
 import redpaxos
 from redpaxos.actors import Acceptor, Proposer
+from redpaxos.admin.health import Health
 from tests.helpers.cluster import ACTORS, DEADLINE_SECONDS, Cluster, eventually
 from tests.helpers.mail import Orders
 from tests.helpers.member_changes import run
@@ -33,7 +35,7 @@ class Shop(ExitStack):
         self.cluster = self.enter_context(Cluster(server, directory, layout=ACTORS))
         self.cluster.configure(retention_entries=100, snapshot_bytes=20_000, kept_log_bytes=20_000)
         self._redis = self.enter_context(redis.Redis.from_url(server.unix_url))
-        script = ["sh", root / "docs/deploy/acl.sh", "--prefix", "u-", "test", *self.cluster.roles, "m0", "m1"]
+        script = ["sh", root / "docs/deploy/acl.sh", "--prefix", "u-", "test", *self.cluster.roles, "m0", "m1", "p3"]
         for line in subprocess.check_output(script, cwd=directory, text=True).splitlines():
             server.cli("ACL", "SETUSER", *line.split()[1:])
         self.client = self.enter_context(
@@ -42,7 +44,7 @@ class Shop(ExitStack):
         self.mail = self.client.consumer("mail")
 
     def start(self, name, *options):
-        kind = "tests.helpers.mail:Orders" if name.startswith("m") else ""
+        kind = {"m": "tests.helpers.mail:Orders", "p": "proposer"}.get(name[0], "")
         login = ("--credentials-file", str(self.cluster.directory / f"u-{name}.login"))
         self.cluster.start(name, roles=kind, options=(*login, "--stop-timeout", "50", *options))
 
@@ -112,6 +114,53 @@ def test_no_order_is_lost_and_a_deploy_repeats_none(shop, outbox, monkeypatch, k
     eventually(lambda: "consumer mail has parked the stream 'order/bad'" in run(shop.cluster, "status")[1])
     eventually(lambda: shop.client.first_revision() > 1000)
     assert shop.cluster.ended() == {}
+
+
+@pytest.mark.slow
+@pytest.mark.server
+@pytest.mark.processes
+@pytest.mark.needs("openssl")
+@pytest.mark.parametrize("round_count", [2, pytest.param(20, marks=pytest.mark.prove)])
+def test_replacing_every_ephemeral_actor_and_losing_a_lasting_disk_loses_nothing(
+    shop, outbox, monkeypatch, round_count
+):
+    monkeypatch.setenv("MAIL_TTL", "3")
+    cluster, client = shop.cluster, shop.client
+    ephemeral = ("m0", "m1", "p3")
+    for turn in range(round_count + 1):
+        for name in ephemeral:
+            shop.start(name, "--ephemeral", "--priority", "2")
+        shop.await_workers()
+        eventually(lambda: cluster.leader(client).startswith("p3.eph-"))
+        numbers = range(300 * turn, 300 * (turn + 1))
+        shop.publish(numbers)
+        if turn == round_count // 2:
+            cluster.kill("p1")
+            shutil.rmtree(cluster.data_directory("p1"))
+        if turn % 2:
+            cluster.kill(*ephemeral)
+        elif turn < round_count:
+            assert [cluster.terminate(name) for name in ephemeral] == [0] * 3
+            assert [path for name in ephemeral for path in cluster.data_directory(name).iterdir()] == []
+        shop.confirm(numbers, numbers.stop + 1)
+    eventually(lambda: set(outbox.read_text().split()[2::3]) == set(map(str, range(numbers.stop))))
+    logs = [list(client.log(numbers.stop - 99, node=node, needs_quorum=True)) for node in ("p2", "l1")]
+    assert [len(log) for log in logs] == [100, 100]
+    assert [entry.value for entry in logs[0]] == [entry.value for entry in logs[1]]
+
+    # The acceptors still delete their votes, so their disks stay bounded.
+    end_slot = client.end_slot()
+
+    def are_votes_deleted():
+        client.propose("x" * 20_000)
+        reports = Health(client.status()).reports
+        return sum(report.deleted_slots >= end_slot for report in reports) == 3
+
+    eventually(are_votes_deleted)
+    eventually(lambda: "run redpaxos actor retire p1" in run(cluster, "status -o json")[1])
+    assert run(cluster, "actor retire p1")[0] == 0
+    eventually(lambda: "actor retire" not in run(cluster, "status -o json")[1])
+    assert cluster.ended() == {}
 
 
 def test_the_same_class_runs_on_fakeredis(redpaxos_network, redpaxos_actor_errors, outbox):

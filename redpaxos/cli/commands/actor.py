@@ -1,4 +1,4 @@
-"""`redpaxos actor run`: run one Pykka actor in the foreground, until a signal stops it or it fails."""
+"""`redpaxos actor run`: run one Pykka actor in the foreground. `redpaxos actor retire`: forget one that is gone."""
 
 import io
 import sys
@@ -7,9 +7,11 @@ from typing import Any
 import click
 
 from redpaxos.cli import foreground
+from redpaxos.cli.commands import client_options
 from redpaxos.cli.commands.node import gathered_options, node_options
-from redpaxos.cli.exit_codes import ExitCode
-from redpaxos.cli.options import Cluster, Seconds
+from redpaxos.cli.exit_codes import ExitCode, say
+from redpaxos.cli.options import Cluster, Seconds, Text
+from redpaxos.cli.output import print_result
 from redpaxos.cli.output_thread import write_in_background
 from redpaxos.cli.repeated import CheckedCommand
 
@@ -87,3 +89,21 @@ def run(
     process = ActorProcess(gathered_options(node_name, cluster, options), stop_timeout, handler)
     process.run(kind, as_json=as_json or log_format == "json")
     return ExitCode.DONE
+
+
+@actor.command(cls=CheckedCommand)
+@click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
+@client_options()
+def retire(*, names: tuple[str, ...], cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """Stop expecting a proposer or learner whose disk is gone.
+
+    `status` then no longer warns of it, and a wipe no longer waits for it. No data is deleted. If it starts again on
+    its disk, the cluster expects it again. Exits with 3 if a name is unknown, is running, or belongs to a member.
+    """
+    from redpaxos.admin import retiring
+
+    with cluster.connect() as client:
+        absent = retiring.retire(client, names, timeout)
+    if absent:
+        say(f"these nodes did not respond, so repeat the command once they are back: {', '.join(absent)}")
+    print_result({"retired": names}, f"retired {', '.join(names)}", as_json=as_json)

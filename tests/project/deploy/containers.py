@@ -96,7 +96,7 @@ class Project:
             if isinstance(error, Exception):
                 say(self.compose("ps --all") + self.compose("logs --tail 30 2>&1"))
         finally:
-            self.compose("down --volumes --remove-orphans --timeout 0")
+            self.compose("--profile shop down --volumes --remove-orphans --timeout 0")
 
     def compose(self, arguments):
         return self.sandbox.run(f"docker compose -f {self.file} {arguments}")
@@ -149,16 +149,13 @@ class Project:
 
 
 def use_subclass(sandbox):
-    """Build the manual's image with a subclass, and make the learner run it."""
+    """Build the manual's image with a subclass, and start it as an ephemeral learner."""
     folder = sandbox.directory / "shop"
     folder.mkdir()
     (folder / "shop.py").write_text(SHOP)
     (folder / "Dockerfile").write_text(sandbox.printed("FROM redpaxos"))
     sandbox.run(f"docker build -t {sandbox.name}-shop shop")
-    file = sandbox.directory / "docker/actors.yaml"
-    file.write_text(
-        file.read_text().replace("    command: [actor, run, learner, l1]\n", sandbox.printed("image: shop"))
-    )
+    sandbox.run(sandbox.printed("up --wait shop"))
 
 
 def check_actors(sandbox, project):
@@ -179,13 +176,14 @@ def check_actors(sandbox, project):
     with step("stop each kind of actor with SIGTERM"):
         project.check_stop("p1", "l1", "a2")
     # p1 has led, so the acceptors remember its store.
-    with step("restart, with a renamed proposer and a subclassed learner on new volumes"):
+    with step("restart, with a renamed proposer and a learner on new volumes, and a subclass"):
         sandbox.run("make down")
         sandbox.run(f"docker volume rm {project.name}_p1 {project.name}_l1")
-        use_subclass(sandbox)
         sandbox.run("echo P1_NAME=p3 >> docker/.env && make actors")
+        use_subclass(sandbox)
+        wait_for("the subclass's start", lambda: "is up" in project.compose("logs shop"))
         project.publish("after-restart")
-        wait_for("the subclass's output", lambda: "Orders received ['after-restart']" in project.docker("logs", "l1"))
+        wait_for("the subclass's output", lambda: "Orders received ['after-restart']" in project.compose("logs shop"))
     with step("read everything back"):
         project.check_logs("p3", "p2", "l1")
     with step("kill the other proposer, and publish through the renamed one"):

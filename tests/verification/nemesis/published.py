@@ -19,7 +19,7 @@ from tempfile import TemporaryDirectory
 
 import redis
 
-from tests.helpers.cluster import LAYOUTS, MEMBERS, NODES, Cluster, eventually
+from tests.helpers.cluster import ACTORS, LAYOUTS, MEMBERS, NODES, Cluster, eventually
 from tests.helpers.parts import Ended, parse_arguments, work_off
 from tests.helpers.servers import RedisServer
 from tests.verification.nemesis.published_streams import StreamPublisher
@@ -99,12 +99,17 @@ def kill_under_publisher(seed, kill_count, layout=NODES):
         connection.pubsub() as replies,
     ):
         cluster.start(options=options)
+        ephemeral = {"p3": "proposer", "l2": "learner"} if layout == ACTORS else {}
         publisher = Publisher(connection, subscription)
         streams = StreamPublisher(connection, replies, chance)
         nodes = list(cluster.roles)
         first_revision = 1
         for _ in range(kill_count):
-            victims = chance.choice([[cluster.leader(client)]] * 2 + [[chance.choice(nodes)], nodes])
+            for name, role in ephemeral.items():
+                cluster.start(name, roles=role, options=(*options, "--ephemeral"))
+            leader = cluster.leader(client)
+            lasting_leader = [leader] if leader in nodes else []
+            victims = chance.choice([lasting_leader] * 2 + [[chance.choice(nodes)], nodes])
             ids = [chance.randbytes(16).hex() for _ in range(600)]
             ids += chance.choices([*publisher.revisions, *ids], k=200)
             chance.shuffle(ids)
@@ -124,8 +129,9 @@ def kill_under_publisher(seed, kill_count, layout=NODES):
                 publisher.publish(ids[single_count + index :: 10])
                 streams.publish(appends[single_count // 3 + index :: 10])
             publisher.wait(left_count=chance.randrange(800))
-            cluster.kill(*victims)
-            cluster.start(*victims, options=options)
+            cluster.kill(*victims, *ephemeral)
+            for victim in victims:
+                cluster.start(victim, options=options)
             publisher.publish(ids[:single_count])
             publisher.wait()
             streams.publish(appends[: single_count // 3])

@@ -6,6 +6,14 @@ TESTS = "tests/actors/"
 
 MUTANTS = (
     Mutant(
+        "an ephemeral store counts as a copy of the log",
+        "Incarnation._start_actor",
+        "is_ephemeral(config.name)",
+        "False",
+        "votes are deleted only when enough lasting disks have the log",
+        "tests/node/test_ephemeral.py::test_it_is_no_copy_and_is_not_missed",
+    ),
+    Mutant(
         "an actor's delayed promise counts although its sender was suspected meanwhile",
         "_DivertingCycle._handle",
         "suspicion_count != self._suspicions[source]",
