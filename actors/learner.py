@@ -79,6 +79,9 @@ class Learner(Member):
         - A stopping learner awaits the running calls, commits, and then runs on_stop(). If the cluster does not answer
           within three seconds, the learner logs a warning, and the next worker repeats the uncommitted entries.
         - The learner stops if the receiver stops, and fails if an error ends the worker.
+        - The receiver may stop the learner. Any actor that the receiver waits for must use `stop(block=False)`.
+        - A call's time in the receiver's inbox counts towards `time_limit`. So with that option, `max_calls` defaults
+          to `concurrency`, and no further call queues up behind one that hangs.
 
         Raises TypeError or RejectedError for a wrong argument, and ActorDeadError if the learner has stopped.
         """
@@ -87,6 +90,8 @@ class Learner(Member):
         if unknown := sorted(options.keys() - ConsumeOptions.__annotations__.keys()):
             known = ", ".join(ConsumeOptions.__annotations__)
             raise TypeError(f"consume() has no option {unknown[0]!r}; its options are ttl, {known}")
+        if options.get("time_limit") is not None:
+            options.setdefault("max_calls", options.get("concurrency") or 1)
         checked = checked_options(**options, follow=True, can_interrupt=False)
         add = partial(self._paxos_workers.add, checked_name(name), checked_ttl(to_seconds(ttl)), receiver, checked)
         self._paxos_runtime.when_started(add)

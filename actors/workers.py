@@ -33,6 +33,8 @@ _log = logging.getLogger("redpaxos")
 _CHECK_SECONDS = 0.2
 # After the last call, a stopping learner waits at least this long for its commits. A failover takes less time.
 _COMMIT_SECONDS = 3.0
+# How often a stopping learner reports that a call is still running.
+_REPORT_SECONDS = 10.0
 
 
 class ConsumeOptions(TypedDict, total=False):
@@ -192,10 +194,13 @@ class Workers:
 
     def _await_commits(self) -> None:
         """Wait for the running calls without a limit, and then for the cluster with one."""
-        called_at = time.monotonic()
+        called_at = reported_at = time.monotonic()
         while running := [each for each in self._workers if each.thread.is_alive()]:
-            if any(each.is_calling for each in running):
+            if busy := [each.receiver for each in running if each.is_calling]:
                 called_at = time.monotonic()
+                if called_at >= reported_at + _REPORT_SECONDS:
+                    reported_at = called_at
+                    _log.warning("learner %s cannot stop until %s has handled its entry", self._runtime.name, busy[0])
             elif time.monotonic() > max(called_at + _COMMIT_SECONDS, self.commit_deadline):
                 return
             running[0].thread.join(_CHECK_SECONDS)

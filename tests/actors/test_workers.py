@@ -198,3 +198,27 @@ def test_a_mixin_keeps_its_own_consume(network):
         pass
 
     assert Mixed.start(network, 1, [1]).consume() == "own"
+
+
+def test_no_call_queues_up_behind_a_hung_one(proposer, learner, caplog):
+    got, may_end = SimpleQueue(), threading.Event()
+    for stream in ("hangs", "healthy"):
+        proposer.append(stream, stream=stream)
+    receiver = Calls.start(lambda entry: (got.put(entry.value), may_end.wait(SECONDS)))
+    learner.consume("books", receiver, time_limit=0.2, attempts=1)
+    try:
+        eventually(lambda: "max_calls=1" in caplog.text and status().parked)
+        assert ([each.stream for each in status().parked], receiver.actor_inbox.empty()) == (["hangs"], True)
+    finally:
+        may_end.set()
+    assert [got.get(timeout=SECONDS) for _ in range(2)] == ["hangs", "healthy"]
+
+
+def test_a_stopping_learner_reports_the_receiver_that_it_waits_for(proposer, learner, caplog, monkeypatch):
+    monkeypatch.setattr("redpaxos.actors.workers._REPORT_SECONDS", 0)
+    may_end = threading.Event()
+    learner.consume("books", Calls.start(lambda _: (learner.stop(block=False), may_end.wait(SECONDS))))
+    proposer.append("tea")
+    eventually(lambda: "learner l1 cannot stop until Calls" in caplog.text)
+    may_end.set()
+    assert learner.actor_stopped.wait(SECONDS)
