@@ -1,6 +1,8 @@
 """An ephemeral proposer or learner has its own name and directory, and the cluster never relies on it."""
 
 import shutil
+import subprocess
+import sys
 
 import pytest
 
@@ -104,3 +106,15 @@ def test_a_lasting_learner_is_missed_until_it_is_retired_and_a_wipe_reaches_runn
     client.erase([1])
     assert client.wipe(timeout=DEADLINE_SECONDS) == [actor.name for actor in running]
     assert [file for file in tmp_path.rglob("*.sqlite3*") if b"PRIVATE" in file.read_bytes()] == []
+
+
+@pytest.mark.slow
+def test_a_program_that_does_not_stop_its_actor_leaves_no_directory(tmp_path):
+    program = """
+import os
+from redpaxos.actors import Learner, memory_network
+Learner.start(memory_network(), 1, [1], data_dir=".", ephemeral=True)
+assert os.listdir()
+"""
+    subprocess.run([sys.executable, "-c", program], cwd=tmp_path, check=True, timeout=DEADLINE_SECONDS)
+    assert list(tmp_path.iterdir()) == []
