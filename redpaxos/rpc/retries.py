@@ -22,7 +22,8 @@ _COMMIT_SECONDS = 1.0
 # The least time that any other retry must have, because a node may need its request timeout to refuse again.
 _REFUSAL_SECONDS = 4.5
 # That retry also needs this multiple of the last attempt's time. The timeout of a decree doubles with each refusal.
-_REFUSAL_FACTOR = 2.5
+_LOG_REFUSAL_FACTOR = 1.5
+_DECREE_REFUSAL_FACTOR = 2.5
 
 
 class Retries:
@@ -40,6 +41,7 @@ class Retries:
         loop = self._loop
         deadline = loop.now + timeout
         pause_seconds = SEARCH_SECONDS
+        factor = _LOG_REFUSAL_FACTOR if group == LOG else _DECREE_REFUSAL_FACTOR
         while True:
             began = loop.now
             try:
@@ -49,7 +51,7 @@ class Retries:
                 if not is_temporary or decides_members(group):
                     raise
                 refusal = error
-            refusal_seconds = max(_REFUSAL_SECONDS, _REFUSAL_FACTOR * (loop.now - began))
+            refusal_seconds = max(_REFUSAL_SECONDS, factor * (loop.now - began))
             try:
                 await self._await_retry(group, refusal, deadline, pause_seconds, refusal_seconds)
             except NotDoneError as error:
