@@ -79,7 +79,7 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
 
         Writing a warning starts a burst, during which its repetitions are counted.
         """
-        if record.name.partition(".")[0] != "redpaxos":
+        if record.name and record.name.partition(".")[0] != "redpaxos":
             super().emit(record)  # An application's records may differ only in their exceptions or their times.
             return
         text = _CLIENT_NAME.sub("", record.getMessage())
