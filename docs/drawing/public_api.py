@@ -12,6 +12,7 @@ class Page(NamedTuple):
     topic: str
     names: str = ""
     shows_docstring: bool = True
+    is_alias: bool = False  # Another page describes the same objects.
 
     def members(self) -> dict[str, Any]:
         """Return the classes and functions on the page, by name."""
@@ -69,7 +70,7 @@ API_PAGES = (
         "Message Prepare Promise Accept Accepted Nack Decided",
         shows_docstring=False,
     ),
-    Page("redpaxos.textbook", "Textbook Paxos", "memory_network Acceptor Proposer Learner"),
+    Page("redpaxos.textbook", "Textbook Paxos", "memory_network Acceptor Proposer Learner", is_alias=True),
     Page("redpaxos.node", "Embedded nodes", "NodeOptions Node NodeConfig disk_stores", shows_docstring=False),
     Page("redpaxos.transport.custom", "Transport interface", "PubSub", shows_docstring=False),
     Page("redpaxos.transport.open", "Opening a transport", "open_transport", shows_docstring=False),

@@ -96,6 +96,8 @@ def _module(page: Page) -> Iterator[str]:
         return
     if page.shows_docstring:
         yield f".. automodule:: {page.module}\n   :no-members:\n   :no-inherited-members:"
+    if page.is_alias:
+        return
     for name, member in page.members().items():
         directive = "autoclass" if inspect.isclass(member) else "autofunction"
         yield f".. {directive}:: {page.module}.{name}"
