@@ -30,7 +30,7 @@ def test_the_copy_shares_no_project_image_or_port_with_the_user(sandbox):
     }
     services = [service for file in files.values() for service in file["services"].values()]
     images = {service["image"] for service in services if "image" in service}
-    assert images == {sandbox.name, "${REDPAXOS_REDIS_IMAGE:-redis:7-bookworm}"}
+    assert images == {sandbox.name, f"{sandbox.name}-shop", "${REDPAXOS_REDIS_IMAGE:-redis:7-bookworm}"}
     ports = {port.split(":")[1] for service in services for port in service.get("ports", ())}
     assert ports == {"", *map(str, sandbox.ports.values())}
     assert "of-the-user" not in sandbox.environment.values()
@@ -52,7 +52,7 @@ def test_a_linked_compose_file_is_left_unchanged(tmp_path, monkeypatch):
 def test_the_manual_has_each_block_that_the_checks_run_and_none_names_a_users_image_or_volume(sandbox):
     wanted = re.findall(r'printed\("(.+?)"\)', (ROOT / "tests/project/deploy/containers.py").read_text())
     text = "".join(map(sandbox.printed, wanted))
-    assert re.findall(r"(?:FROM|image:) (\S+)", text) == [sandbox.name, f"{sandbox.name}-shop"]
+    assert re.findall(r"(?:FROM|image:) (\S+)", text) == [sandbox.name]
     assert set(re.findall(r"docker (\w+)", text)) == {"compose"}
 
 
