@@ -22,7 +22,7 @@ def learners_table(round_count: int, entry_count: int) -> str:
         logs = {}
         for name, kind in _CLASSES.items():
             directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-            logs[name] = stack.enter_context(closing(SubscribedLog(directory, THIS_CHECKOUT, kind)))
+            logs[name] = stack.enter_context(closing(SubscribedLog(directory / kind, THIS_CHECKOUT, kind)))
             logs[name].open()
             logs[name].append(_LOAD, lambda sent: sent < _LOAD.request_count)  # A warm-up.
         for _ in range(round_count):
