@@ -194,7 +194,8 @@ class Workers:
 
     def _await_commits(self) -> None:
         """Wait for the running calls without a limit, and then for the cluster with one."""
-        called_at = reported_at = time.monotonic()
+        called_at = time.monotonic()
+        reported_at = called_at
         while running := [each for each in self._workers if each.thread.is_alive()]:
             if busy := [each.receiver for each in running if each.is_calling]:
                 called_at = time.monotonic()

@@ -9,6 +9,7 @@ from datetime import timedelta
 from typing import is_typeddict
 
 import fakeredis
+import pykka
 import pytest
 
 import redpaxos
@@ -141,7 +142,8 @@ def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path, redpaxos_n
         network = redpaxos_network
         roles = (textbook.Acceptor, textbook.Proposer, textbook.Learner)
         members = [stack.enter_context(role.start(network, 1, [1])) for role in roles]
-        await call([stack.enter_context(network.record()), network, *members], kind="chosen")
+        receiver = pykka.ThreadingActor.start()
+        await call([stack.enter_context(network.record()), network, *members], kind="chosen", receiver=receiver)
 
     with ExitStack() as stack:
         asyncio.run(main(stack))

@@ -12,6 +12,7 @@ import sys
 import pytest
 
 import redpaxos
+from docs.drawing.public_api import API_PAGES
 from tests.project.manual.api import REFERENCE
 from tests.project.manual.pages import ROOT
 
@@ -60,6 +61,7 @@ def examples(tree):
 def test_the_reference_has_all_that_the_package_offers_to_users():
     offered = re.findall(r"^ +(\w+)/? +\* ", redpaxos.__doc__, re.MULTILINE)
     shown = {name.split(".")[1] for member in EVERYTHING.values() if "." in (name := getattr(member, "__module__", ""))}
+    shown |= {page.module.split(".")[1] for page in API_PAGES if page.is_alias}
     assert offered
     assert [name for name in offered if name not in shown] == []
     assert [name for name in redpaxos.__all__ if getattr(redpaxos, name) not in NAMES.values()] == []
