@@ -105,10 +105,19 @@ def test_no_order_is_lost_and_a_deploy_repeats_none(shop, outbox, monkeypatch, k
             assert shop.cluster.terminate(name) == 0
         shop.start(name)
         shop.confirm(numbers, numbers.stop + 1)
+    expected = set(map(str, range(1000 * round_count)))
+    eventually(lambda: set(outbox.read_text().split()[2::3]) == expected, 200)
+
+    # A kill during a call counts as an attempt, so the attempts may be few only now.
+    eventually(lambda: shop.mail.status().next_revision > len(expected))
+    monkeypatch.setenv("MAIL_ATTEMPTS", "2")
+    for name in ("m0", "m1"):
+        assert shop.cluster.terminate(name) == 0
+        shop.start(name)
     shop.client.stream("order/bad").append({}, {"to": "held"})
     shop.client.stream("order/0").append({"to": "last"})
-    expected = {*map(str, range(1000 * round_count)), "last"}
-    eventually(lambda: {to for _, _, to in emails()} == expected, 200)
+    expected.add("last")
+    eventually(lambda: {to for _, _, to in emails()} == expected)
     assert kills or len(emails()) == len(expected)
     check_order(emails())
     eventually(lambda: "consumer mail has parked the stream 'order/bad'" in run(shop.cluster, "status")[1])

@@ -15,4 +15,5 @@ class Mailer(pykka.ThreadingActor):
 
 class Orders(Learner):
     def on_start(self):
-        self.consume("mail", Mailer.start(), prefix="order/", attempts=2, ttl=float(os.environ.get("MAIL_TTL", "60")))
+        attempts, ttl = int(os.environ.get("MAIL_ATTEMPTS", "10")), float(os.environ.get("MAIL_TTL", "60"))
+        self.consume("mail", Mailer.start(), prefix="order/", attempts=attempts, ttl=ttl)
