@@ -17,6 +17,7 @@ from tests.helpers.mail import Orders
 from tests.helpers.member_changes import run
 
 STREAM_COUNT = 50
+RESEND_SECONDS = 2
 SECRET = "long enough for everybody"
 
 
@@ -61,7 +62,15 @@ class Shop(ExitStack):
 
     def confirm(self, numbers, end_revision):
         """Publish these orders again until they are chosen, as a publisher must."""
-        eventually(lambda: self.client.end_revision(needs_quorum=True) == end_revision or bool(self.publish(numbers)))
+
+        def wait_or_publish():
+            try:
+                eventually(lambda: self.client.end_revision(needs_quorum=True) == end_revision, RESEND_SECONDS)
+            except AssertionError:
+                self.publish(numbers)
+                raise
+
+        eventually(wait_or_publish)
 
 
 @pytest.fixture
