@@ -18,6 +18,7 @@ from tests.helpers.member_changes import run
 
 STREAM_COUNT = 50
 RESEND_SECONDS = 2
+LONG_RUN = (pytest.mark.prove, pytest.mark.timeout(1200))
 SECRET = "long enough for everybody"
 
 
@@ -95,7 +96,7 @@ def check_order(emails):
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.needs("openssl")
-@pytest.mark.parametrize("round_count", [2, pytest.param(10, marks=pytest.mark.prove)])
+@pytest.mark.parametrize("round_count", [2, pytest.param(10, marks=LONG_RUN)])
 @pytest.mark.parametrize("kills", [False, True], ids=["deploys", "kills"])
 def test_no_order_is_lost_and_a_deploy_repeats_none(shop, outbox, monkeypatch, kills, round_count):
     def emails():
@@ -138,7 +139,7 @@ def test_no_order_is_lost_and_a_deploy_repeats_none(shop, outbox, monkeypatch, k
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.needs("openssl")
-@pytest.mark.parametrize("round_count", [2, pytest.param(20, marks=pytest.mark.prove)])
+@pytest.mark.parametrize("round_count", [2, pytest.param(20, marks=LONG_RUN)])
 def test_replacing_every_ephemeral_actor_and_losing_a_lasting_disk_loses_nothing(
     shop, outbox, monkeypatch, round_count
 ):
