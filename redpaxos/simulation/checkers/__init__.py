@@ -12,6 +12,7 @@ runners            compares the object of a replicated class with its stored sta
 objects            finds where two objects of a replicated class differ
 leases             checks that sessions and keys last as long as promised
 durability         counts the disks that hold the slots whose votes are deleted
+budget             limits the time and the bytes that work behind a bottleneck takes
 facts              the durable votes, and the values that they have chosen
 incarnations       tracks which copies of a store are stale, and whether each quorum had a witness
 message_checker    compares the messages of nodes with the facts

@@ -36,7 +36,7 @@ from redpaxos.simulation.scenarios.fault_kinds import (
     Pair,
     cut_links,
 )
-from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER, LEADER, Fault, Plan
+from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER, LEADER, SOURCE, Fault, Plan
 from redpaxos.simulation.world.disks import Disk
 from redpaxos.simulation.world.network import Network
 from redpaxos.simulation.world.node import SimulatedNode
@@ -119,7 +119,10 @@ class Nemesis:
             self._world.at(self._plan.chaos_seconds, self.begin_recovery)
 
     def _inject(self, fault: Fault) -> None:
-        """Inject a fault now, resolving the target LEADER to the current leader."""
+        """Inject a fault now, resolving the targets LEADER and SOURCE."""
+        if fault.targets == (SOURCE,) and self._plan.budget is not None:
+            source_bytes = self._network.bottlenecks[self._plan.budget.name].source_bytes
+            fault = replace(fault, targets=(max(self._nodes, key=lambda name: source_bytes[name]),))
         if LEADER in fault.targets:
             # If there has been no leader yet, use the first node.
             leader = self.leader() or next(iter(self._nodes))

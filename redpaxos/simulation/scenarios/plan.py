@@ -69,6 +69,35 @@ class LinkPlan(Struct, frozen=True):
     server_count: int = 1
 
 
+class BottleneckPlan(Struct, frozen=True):
+    """The slow link between one node or client and the server, or its slow handling of messages."""
+
+    name: str
+    # The bandwidth in each direction; 0 for no limit.
+    bytes_per_second: float = 0.0
+    # The latency in each direction, in addition to that of `LinkPlan`.
+    delay_seconds: float = 0.0
+    # How long the receiver takes for each message.
+    message_seconds: float = 0.0
+    # The kinds of message that take this long, or empty for all. Frames without them do not wait.
+    slow_kinds: tuple[str, ...] = ()
+
+
+class Budget(Struct, frozen=True):
+    """The time and bytes that the work behind a bottleneck may take; see checkers/budget.py."""
+
+    # The node or client whose bottleneck is measured, and when the measurement begins.
+    name: str
+    at: float
+    # What the work takes if nothing is sent twice and the bottleneck is never idle.
+    ideal_seconds: float
+    ideal_bytes: int
+    limit_seconds: float
+    limit_bytes: int
+    # The longest pause in the growth of the node's log, once that has begun; 0 for no limit.
+    pause_seconds: float = 0.0
+
+
 class RoundPlan(Struct, frozen=True):
     """Synchronous rounds instead of links; see redpaxos/simulation/runs/rounds.py."""
 
@@ -80,6 +109,9 @@ class RoundPlan(Struct, frozen=True):
 
 
 LEADER = "leader"
+SOURCE = "source"
+"""As the only target of a fault: the node that has sent the most bytes into the bottleneck of the plan's budget."""
+
 CLONE = "'"
 """The suffix that distinguishes a clone's machine from the original's, as in n1'.
 
@@ -214,6 +246,10 @@ class Plan(Struct, frozen=True):
     reloads_classes: bool = False
     # Whether the run counts the copies of acknowledged entries (checkers/durability.py), where that is possible.
     counts_copies: bool = True
+    # Slow links and receivers. They last for the whole run.
+    bottlenecks: tuple[BottleneckPlan, ...] = ()
+    # If there is no recovery phase, a run with a budget ends when its work is done.
+    budget: Budget | None = None
 
 
 def shortest_second_of(plan: Plan) -> float:

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.published.channels import PROPOSE
 from redpaxos.simulation.scenarios.plan import CHANNELS, Delivery, LinkPlan
+from redpaxos.simulation.world.bottlenecks import Bottleneck
 from redpaxos.simulation.world.servers import Connections, Outage
 from redpaxos.simulation.world.trace import kind_of
 from redpaxos.simulation.world.world import World
@@ -110,6 +111,8 @@ class Network:
         self._server_count = links.server_count
         # The faults of single servers, if there are several. All other faults strike all servers alike.
         self.outages: list[Outage] = []
+        # The slow links and receivers, by the name of their endpoint.
+        self.bottlenecks: dict[str, Bottleneck] = {}
         # Whether the Redis server is down. Then publishing fails immediately, and the payload is not delivered.
         self.is_down = False
         # When a frozen Redis server continues. Payloads that are published during the freeze leave the server then.
@@ -177,11 +180,19 @@ class Network:
         if fate != "lost" and source.connections:
             self._publish_on_servers(source.connections, packet)
         elif fate != "lost":
+            packet = self._upload(packet)
             for endpoint, deliver in self._route(channel):
                 self._carry(packet, endpoint, deliver)
         # The sender gets an error even if the payload is delivered, as when a server's reply is lost.
         if fate:
             raise TransportError(f"a simulated error; the payload was {fate}")
+
+    def _upload(self, packet: Packet) -> Packet:
+        """Delay a packet until it has crossed its sender's bottleneck, which it does once for all subscribers."""
+        bottleneck = self.bottlenecks.get(packet.source.name)
+        if bottleneck is None:
+            return packet
+        return replace(packet, sent=bottleneck.upload(packet.sent, packet.kind, len(packet.payload)))
 
     def _publish_on_servers(self, connections: Connections, packet: Packet) -> None:
         """Send a packet over the servers that its sender chooses, and keep it in case it must be sent again."""
@@ -202,6 +213,7 @@ class Network:
 
     def _carry_over(self, server: int, packet: Packet) -> None:
         """Send a packet to each subscriber over one of several servers."""
+        packet = self._upload(packet)
         # Both ends have to reach the server, so the worse of their two connections counts. An infinite delay is a loss.
         for target, deliver in self._route(packet.channel):
             delay_seconds = max(
@@ -325,7 +337,10 @@ class Network:
         self._arrive_at(due + packet.delay_seconds, packet, target, deliver)
 
     def _arrive_at(self, due: float, packet: Packet, target: "Endpoint", deliver: Deliver) -> None:
-        """Deliver a packet at this time, unless it is lost in a crash of its server or sender."""
+        """Deliver a packet at this time, or let it enter its receiver's bottleneck then.
+
+        It may be lost in a crash of its server or sender.
+        """
         world = self.world
 
         def arrive() -> None:
@@ -340,7 +355,21 @@ class Network:
                 world.note(f"{packet.source.name} -> {target.name}", packet.traced)
                 deliver(packet.channel, packet.payload)
 
-        world.at(due, arrive)
+        def download() -> None:
+            is_lost = packet.sent <= self.killed_at or packet.source.died_at < packet.sent
+            if is_lost or target.is_closed:
+                arrive()
+                return
+            # The server sends a payload once to a process, however many of its actors have subscribed.
+            key = (packet.source.name, packet.server, packet.sent, packet.channel, packet.payload)
+            if key not in target.downloads:
+                bottleneck = self.bottlenecks[target.name]
+                target.downloads[key] = bottleneck.download(
+                    world.now, packet.source.name, packet.traced, len(packet.payload)
+                )
+            world.at(max(world.now, target.downloads[key]), arrive)
+
+        world.at(due, download if target.name in self.bottlenecks else arrive)
 
     def _is_new(self, paths: Paths, packet: Packet, deliver: Deliver) -> bool:
         """Return False if the subscriber has received this packet over another server already.
@@ -382,6 +411,8 @@ class Endpoint:
         self.connections: Connections | None = None
         # With several servers, the packets that may be sent again, by channel and payload.
         self.published: dict[tuple[str, bytes], Packet] = {}
+        # Behind a bottleneck, when each payload has passed it.
+        self.downloads: dict[tuple[str, int, float, str, bytes], float] = {}
         self._offers: dict[Deliver, Deliver] = {}
         self._network = network
 
