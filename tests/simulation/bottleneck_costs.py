@@ -6,6 +6,7 @@ The default is the first seed of each kind. A run continues beyond its budget, t
 import sys
 import time
 
+import click
 from msgspec.structs import replace
 
 from redpaxos.simulation.runs.simulation import Simulation
@@ -45,4 +46,4 @@ def describe(plan):
 
 if __name__ == "__main__":
     for seed in sys.argv[1:] or range(len(KINDS)):
-        print(describe(draw_bottleneck(int(seed))), flush=True)
+        click.echo(describe(draw_bottleneck(int(seed))))

@@ -27,9 +27,10 @@ class BudgetChecker:
         budget: Budget,
         world: World,
         bottleneck: Bottleneck,
+        fail: Callable[[str, str], None],
+        *,
         remaining_work: Callable[[], str],
         learned_count: Callable[[], int],
-        fail: Callable[[str, str], None],
     ) -> None:
         self.is_done = False
         self.seconds = 0.0

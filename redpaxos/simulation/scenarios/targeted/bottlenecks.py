@@ -40,6 +40,9 @@ _LOG_BYTES = 6_000_000
 _VALUE_BYTES = 66_000
 _LARGEST_BYTES = Settings().value_bytes
 _PAGE_BYTES = Settings().page_bytes
+# A value crosses its proposer's link as the request, the proposal, the response, the decision, that decision's echo,
+# and the JSON row.
+_PROPOSER_COPY_COUNT = 6
 _ACCEPTORS = ("a1", "a2", "a3")
 # The messages that pass through an actor's `on_receive`.
 _PAXOS_KINDS = ("Prepare", "Promise", "Accept", "Accepted", "Nack", "Decided")
@@ -157,9 +160,11 @@ def writes_during_copy(scenario: _Scenario) -> Plan:
 
 def snapshot(scenario: _Scenario) -> Plan:
     """Let a learner copy a snapshot, because the log is truncated."""
-    plan = scenario.late_node("learner", _as_puts(_writer("filler")))
-    settings = Settings(snapshot_bytes=_LOG_BYTES // 5, kept_log_bytes=1)
-    return scenario.over_link(replace(plan, settings=settings), _LOG_BYTES, _LARGEST_BYTES)
+    put_bytes = _LOG_BYTES // 2
+    plan = scenario.late_node("learner", _as_puts(_writer("filler", put_bytes)))
+    settings = Settings(snapshot_bytes=put_bytes // 5, kept_log_bytes=1)
+    # The last snapshot has about 4/5 of the values twice, as keys and as their history. The log still has 4/5 too.
+    return scenario.over_link(replace(plan, settings=settings), put_bytes * 12 // 5)
 
 
 def replaced_acceptor(scenario: _Scenario) -> Plan:
@@ -167,7 +172,7 @@ def replaced_acceptor(scenario: _Scenario) -> Plan:
     plan = scenario.cluster(NodePlan(SLOW, ("acceptor",), comes_later=True), has_separate_roles=True)
     filler = _writer("filler", _LOG_BYTES // 2)
     plan = replace(plan, clients=(filler,), faults=(Fault(_START_SECONDS, REPLACED, ("a3", SLOW)),))
-    return scenario.over_link(plan, 2 * _size_of(filler), _LARGEST_BYTES)
+    return scenario.over_link(plan, 2 * _size_of(filler))
 
 
 def dead_source(scenario: _Scenario) -> Plan:
@@ -218,12 +223,12 @@ def slow_acceptors(scenario: _Scenario) -> Plan:
 
 def slow_leader(scenario: _Scenario) -> Plan:
     """Append while the leader is slow to handle each of the three votes."""
-    return scenario.slow_actors(("p1",), message_count=3, copy_count=6)
+    return scenario.slow_actors(("p1",), message_count=3, copy_count=_PROPOSER_COPY_COUNT)
 
 
 def slow_decrees(scenario: _Scenario) -> Plan:
     """Decide decrees while their proposer is slow to handle each promise and vote."""
-    return scenario.slow_actors(("p1",), message_count=6, copy_count=6, verb="decide")
+    return scenario.slow_actors(("p1",), message_count=6, copy_count=_PROPOSER_COPY_COUNT, verb="decide")
 
 
 KINDS = (

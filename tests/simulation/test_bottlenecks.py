@@ -1,0 +1,98 @@
+"""Bottlenecks queue messages, their checker enforces a budget, and the cluster stays within that budget."""
+
+import math
+
+import msgspec
+import pytest
+from msgspec.structs import replace
+
+from redpaxos.simulation.runs.simulation import Simulation, run
+from redpaxos.simulation.scenarios.plan import BottleneckPlan, Fault, LinkPlan, Plan
+from redpaxos.simulation.scenarios.targeted import bottlenecks
+from redpaxos.simulation.scenarios.targeted.bottlenecks import KINDS, SLOW, draw_bottleneck
+from redpaxos.simulation.world.bottlenecks import Bottleneck
+from redpaxos.simulation.world.network import Network
+from redpaxos.simulation.world.world import World
+
+LINK = BottleneckPlan(SLOW, bytes_per_second=100, delay_seconds=0.5)
+
+
+def arrivals(bottleneck, subscriptions, messages):
+    """Publish each (sender, channel, size) at time 0, and return when the deliveries arrive."""
+    world = World(1)
+    network = Network(world, LinkPlan(delay_seconds=0.0))
+    network.bottlenecks[SLOW] = Bottleneck(bottleneck)
+    endpoints = {name: network.endpoint(name) for name in ("a", "b", SLOW)}
+    times = []
+    for name, channel in subscriptions:
+        endpoints[name].subscribe(channel, lambda *_: times.append(world.now))
+    for name, channel, size in messages:
+        endpoints[name].publish(channel, bytes(size))
+    while world.next_time() < math.inf:
+        world.step()
+    return times
+
+
+def first_plan(kind):
+    return draw_bottleneck(KINDS.index(kind))
+
+
+def test_a_small_message_waits_behind_the_large_one_of_another_sender():
+    assert arrivals(LINK, [(SLOW, "in")], [("a", "in", 200), ("b", "in", 25)]) == [2.5, 2.75]
+
+
+def test_a_slow_subscriber_does_not_delay_another():
+    assert arrivals(LINK, [(SLOW, "in"), ("b", "in")], [("a", "in", 200)]) == [0.0, 2.5]
+
+
+def test_a_broadcast_crosses_the_link_of_its_sender_once():
+    assert arrivals(LINK, [("a", "out"), ("b", "out")], [(SLOW, "out", 100)] * 2) == [1.5, 1.5, 2.5, 2.5]
+
+
+def test_the_actors_of_a_process_share_one_copy():
+    assert arrivals(LINK, [(SLOW, "in")] * 2, [("a", "in", 100)]) == [1.5, 1.5]
+
+
+def test_each_direction_has_the_whole_bandwidth():
+    assert arrivals(LINK, [(SLOW, "in"), ("a", "out")], [("a", "in", 100), (SLOW, "out", 100)]) == [1.5, 1.5]
+
+
+@pytest.mark.parametrize(("slow_kinds", "expected"), [((), [2.0, 4.0]), (("Accept",), [0.0, 0.0])])
+def test_a_slow_receiver_handles_its_slow_messages_one_at_a_time(slow_kinds, expected):
+    receiver = BottleneckPlan(SLOW, message_seconds=2.0, slow_kinds=slow_kinds)
+    assert arrivals(receiver, [(SLOW, "in")], [("a", "in", 1), ("b", "in", 900)]) == expected
+
+
+def test_a_saved_plan_keeps_its_bottlenecks_and_its_budget():
+    plan = first_plan(bottlenecks.slow_leader)
+    assert msgspec.json.decode(msgspec.json.encode(plan), type=Plan) == plan
+
+
+@pytest.mark.parametrize(
+    ("limits", "invariant", "text"),
+    [
+        ({"limit_bytes": 2_000_000}, "traffic", "over 2,000,000 bytes have entered the link of slow"),
+        ({"limit_seconds": 1.5}, "progress", "slow is at request 2 after 1.5 s"),
+    ],
+)
+def test_a_run_over_its_budget_fails_and_names_the_messages(limits, invariant, text):
+    plan = first_plan(bottlenecks.reading_client)
+    violation = run(plan=replace(plan, budget=replace(plan.budget, **limits))).violation
+    assert violation.invariant == invariant
+    assert text in violation.text
+    assert "2 LogPage in" in violation.text
+
+
+@pytest.mark.slow
+def test_a_copy_that_pauses_for_too_long_fails():
+    plan = first_plan(bottlenecks.dead_source)
+    outage = Fault(plan.budget.at + 0.5, "server down", seconds=60.0)
+    assert "slow has learned nothing for" in run(plan=replace(plan, faults=(*plan.faults, outage))).report()
+
+
+@pytest.mark.prove
+def test_the_ideal_bytes_are_those_of_a_run_without_a_bottleneck():
+    for plan in map(first_plan, KINDS):
+        simulation = Simulation(replace(plan, bottlenecks=()))
+        assert simulation.run().violation is None
+        assert simulation.budget_checker.byte_count == pytest.approx(plan.budget.ideal_bytes, rel=0.1), plan.seed
