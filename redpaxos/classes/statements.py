@@ -13,6 +13,7 @@ FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef)
 SCOPES = (ast.Module, ast.ClassDef, *FUNCTIONS)
 STAR = "*"
 """Stands for the names that `from module import *` assigns."""
+_PARSE_RETRY_COUNT = 10
 
 
 class Position(NamedTuple):
@@ -29,11 +30,19 @@ def end_of(scope: ast.Module | ast.ClassDef) -> Position:
     return Position(scope, scope.body, len(scope.body))
 
 
+def _parse(text: str) -> ast.Module:
+    """Parse a module. Early releases of Python 3.11 fail if another thread parses during a garbage collection."""
+    for _ in range(_PARSE_RETRY_COUNT):
+        with suppress(SystemError):
+            return ast.parse(text)
+    return ast.parse(text)
+
+
 class Source:
     """The syntax tree of one module."""
 
     def __init__(self, text: str) -> None:
-        self.module = ast.parse(text)
+        self.module = _parse(text)
         # The point before each statement.
         self.positions: dict[ast.AST, Position] = {}
         self._names: dict[ast.stmt, frozenset[str]] = {}

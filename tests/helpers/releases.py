@@ -10,8 +10,8 @@ The fixture `releases` has them by number.
 Each wheel lies in tests/compatibility/release_N/, beside stores that it wrote.
 """
 
-import ast
 import json
+import marshal
 import subprocess
 import sys
 import zipfile
@@ -27,7 +27,7 @@ EARLIER = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11)
 
 # Runs each line of its input, and answers with the value of the last expression or with the error.
 _INTERPRETER = """
-import ast, json, sys, traceback
+import ast, json, marshal, sys, traceback
 import redpaxos
 
 folder, url, cluster = sys.argv[1:]
@@ -40,7 +40,8 @@ with redpaxos.connect(url, cluster=cluster) as client:
             code = ast.parse(json.loads(line))
             last = code.body.pop().value if isinstance(code.body[-1], ast.Expr) else ast.Constant(None)
             exec(compile(code, "<test>", "exec"), names)
-            answer = "", repr(eval(ast.unparse(last), names))
+            value = ast.literal_eval(repr(eval(ast.unparse(last), names)))
+            answer = "", marshal.dumps(value).hex()
         except Exception as error:
             answer = type(error).__name__, traceback.format_exc()
         print(json.dumps(answer), file=answers, flush=True)
@@ -78,7 +79,8 @@ class OldClient:
         error, text = json.loads(answer)
         if error:
             raise OldClientError(f"{error}\n{text}")
-        return ast.literal_eval(text)
+        # Tests call this from several threads, in which Python 3.11.2 cannot parse literals concurrently.
+        return marshal.loads(bytes.fromhex(text))
 
 
 class Release:
