@@ -18,7 +18,7 @@ export REDPAXOS_REDIS="$redis" REDPAXOS_CLUSTER="$cluster"
 
 # Only acceptors are members, because only they vote.
 start() {
-    redpaxos node run "$1" --roles "$2" --members a1,a2,a3 --data-dir "$data/$1" >"$data/$1.log" 2>&1 &
+    redpaxos actor run "$2" "$1" --members a1,a2,a3 --data-dir "$data/$1" >"$data/$1.log" 2>&1 &
     pids="$pids $!"
     echo "started $2 $1"
 }

@@ -42,7 +42,7 @@ metadata:
   name: redpaxos
 spec:
   serviceName: redpaxos
-  # Scaling does not change the membership, so do not use an autoscaler. See docs/deployment.md.
+  # Scaling does not change the membership, so do not use an autoscaler. See docs/kubernetes.md.
   replicas: 3
   # After an outage no pod should wait for another, since any two are a quorum.
   podManagementPolicy: Parallel

@@ -59,8 +59,8 @@ class Sandbox:
         return re.sub(r"REDPAXOS_CLUSTER_ID: .*", 'REDPAXOS_CLUSTER_ID: ""', text)
 
     def printed(self, words):
-        """Return the one block of docs/deployment.md that has these words, with the names of this copy."""
-        page = (ROOT / "docs/deployment.md").read_text(encoding="utf-8")
+        """Return the one block of docs/compose.md that has these words, with the names of this copy."""
+        page = (ROOT / "docs/compose.md").read_text(encoding="utf-8")
         (block,) = [text for text in re.findall(r"```\w+\n(.*?)```", page, re.DOTALL) if words in text]
         return self._localized(block)
 

@@ -259,7 +259,7 @@ def test_make_up_publishes_the_addresses_of_the_manual_only_on_request(tmp_path)
     assert set(addresses) <= set(SERVICES)
     assert all(address.startswith("127.0.0.1:") for address in addresses.values())
     urls = f"redis://{addresses['redis']} redis://{addresses['redis2']}"
-    assert f"| `{urls}` | `{addresses['port']}` |" in (ROOT / "docs/deployment.md").read_text()
+    assert f"| `{urls}` | `{addresses['port']}` |" in (ROOT / "docs/compose.md").read_text()
     output = make_up(tmp_path, PUBLISH="1").stdout
     assert f"REDPAXOS_REDIS='{urls}'" in output
     assert "publish.yaml" in output

@@ -58,7 +58,7 @@ def test_the_tests_with_fakeredis_pass(tmp_path):
 @pytest.mark.needs("redis-cli")
 @pytest.mark.slow
 def test_the_learner_of_five_processes_learns_the_proposal_once(redis_server):
-    """It starts five nodes."""
+    """It starts five actors."""
     done = run("sh", "five_processes.sh", redis_server.url)
     assert done.returncode == 0, done.stderr
     assert done.stdout.partition("l1 has learned:")[2].count("Hello, Paxos!") == 1

@@ -92,7 +92,7 @@ def deployed(namespace):
         setup = next(block.text for block in blocks("docs/deployment.md") if "cat > config.toml" in block.text)
         namespace.run(re.sub(r"(?s)redis = \[.*?\]", f'redis = "{server.url}"', setup) + "touch ca.pem")
         load_users(namespace, server, "main")
-        (create,) = steps("docs/deployment.md", test_the_manifests_are_accepted)
+        (create,) = steps("docs/kubernetes.md", test_the_manifests_are_accepted)
         namespace.run(f"sh acl.sh main {NODES} > users.acl\n{create}")
         namespace.await_ready()
         namespace.run("kubectl exec redpaxos-0 -- redpaxos kv put colour blue --timeout 60")
@@ -128,7 +128,7 @@ def test_the_manifest_applies_over_the_stateful_set_of_0_6(namespace, apply):
 
 def test_a_rollout_keeps_the_quorum_even_with_a_broken_image(namespace, deployed):
     _, kubelet = deployed
-    (rollout,) = steps("docs/deployment.md", test_a_rollout_keeps_the_quorum_even_with_a_broken_image)
+    (rollout,) = steps("docs/kubernetes.md", test_a_rollout_keeps_the_quorum_even_with_a_broken_image)
     kubelet.ready_counts.clear()
     with ExitStack() as stack:
         command = ["bash", "-ec", rollout.replace(":TAG", ":broken")]

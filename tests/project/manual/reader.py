@@ -31,15 +31,18 @@ from tests.helpers.cluster import is_settled
 from tests.helpers.histories import DECREE, LOG, Chronicle, label_of
 from tests.helpers.servers import RedisServer, free_port
 from tests.project.manual.pages import Block
+from tests.project.manual.pages import blocks as blocks_of
 
 WRITTEN_URL = "redis://localhost:6379"
 _WRITTEN_PORT = re.compile(r"(?:(?<=127\.0\.0\.1:)|(?<=-p ))6380\b")
 _MEMBERS = ("n1", "n2", "n3")
+# These pages tell their reader to start the README's actors.
+_ON_ACTORS = ("docs/tutorial.md",)
 _HERE = Path(__file__).resolve().parent
 _READY_SECONDS = _BLOCK_SECONDS = _SILENCE_SECONDS = 60.0
 _SUBSCRIBED_LINES = 3
 _MARK = "-- next command --"
-_JOB = re.compile(r"(?<= )%\d+$", re.MULTILINE)
+_JOB = re.compile(r"(?<= )%\d+(?= %|$)", re.MULTILINE)
 
 # What differs from run to run: who led at which ballot and slot, ids that were drawn, the width of columns.
 _VARYING = (
@@ -167,7 +170,12 @@ class Reader:
         if any(block.page == "README.md" or block.mark == "server" for block in blocks):
             return
         self.server.start()
-        if not any(block.mark == "nodes" and "node run n1 " in block.text for block in blocks):
+        if any(block.page in _ON_ACTORS for block in blocks):
+            (actors,) = (block for block in blocks_of("README.md") if block.mark == "nodes")
+            _, expected, printed = self._start_nodes(actors)
+            assert matches(expected, printed), printed
+            self._await_leader(len(self._nodes))
+        elif not any(block.mark == "nodes" and "node run n1 " in block.text for block in blocks):
             self._start_cluster()
 
     def _start_server(self, block: Block) -> tuple[Block, str, str]:
@@ -182,7 +190,7 @@ class Reader:
         return block, ready, _await_lines(process, ready)
 
     def _start_cluster(self) -> None:
-        """Start the cluster of the README in this process, which spares each page the start of three interpreters."""
+        """Start three nodes in this process, which spares each page the start of three interpreters."""
         for name in _MEMBERS:
             config = NodeConfig(name, "demo", _MEMBERS)
             (self._directory / "data" / name).mkdir(parents=True)
@@ -254,11 +262,10 @@ class Reader:
         script = script.replace("$(jobs -p)", " ".join(str(node.pid) for node in self._nodes))
         printed = self._run(["bash", "-c", "\n".join([*self._exports, script])])
         if block.mark == "answered by":
-            printed = (
-                printed.removesuffix(f"{_MARK}\n")
-                + _await_lines(self._job(block.argument), commands[-1][1])
-                + f"{_MARK}\n"
-            )
+            printed = printed.removesuffix(f"{_MARK}\n")
+            own_line_count = printed.rpartition(f"{_MARK}\n")[2].count("\n")
+            answer = "".join(commands[-1][1].splitlines(keepends=True)[own_line_count:])
+            printed += _await_lines(self._job(block.argument), answer) + f"{_MARK}\n"
         published = [shlex.split(command)[-1] for command, _ in commands if command.startswith("redis-cli PUBLISH")]
         requests = [parse_request(text.encode()) for text in published]
         self._published += [(request.group, request.command) for request in requests if isinstance(request, Proposal)]
@@ -270,7 +277,8 @@ class Reader:
         return self._nodes[int(number.removeprefix("%")) - 1]
 
     def _run_python(self, block: Block, following: Block | None) -> tuple[Block, str, str]:
-        printed = self._run([self._python, "-c", self._replaced(block.text)])
+        script = "\n".join([*self._exports, 'exec "$0" -c "$1"'])
+        printed = self._run(["bash", "-c", script, self._python, self._replaced(block.text)])
         return (
             block,
             following.text if following is not None and (following.language, following.mark) == ("text", "") else "",

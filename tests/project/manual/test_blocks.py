@@ -83,7 +83,7 @@ def test_the_tests_on_the_pages_pass(tmp_path):
     """One of them simulates some dozens of clusters."""
     tests = [block for block in BLOCKS if block.mark == "test"]
     for block in BLOCKS:
-        if block.mark == "file" and block.page in {test.page for test in tests}:
+        if block.mark == "file" and block.page in {"docs/tutorial.md", *(test.page for test in tests)}:
             (tmp_path / block.argument).write_text(block.text, encoding="utf-8")
     for block in tests:
         (tmp_path / f"test_{Path(block.page).stem}_line_{block.line}.py").write_text(block.text, encoding="utf-8")

@@ -1,6 +1,5 @@
 """The production setup, its rotations, its backup alert and its recoveries as the manual prints them, with TLS."""
 
-import re
 import shutil
 import time
 import urllib.request
@@ -11,46 +10,17 @@ import pytest
 import redis
 from cryptography.x509 import IPAddress
 
-import redpaxos
-from redpaxos.admin.report import read_reports
-from tests.helpers.cluster import eventually
 from tests.helpers.servers import free_port
 from tests.helpers.tls import write_certificate
 from tests.project.manual.hosts import Host
-from tests.project.manual.pages import ROOT, blocks
-
-TEST = "test_the_production_setup_and_its_recovery_work_as_printed"
-
-
-def steps(page):
-    return [block.text for block in blocks(page) if block.argument == TEST]
-
-
-def await_agreement(client):
-    """Wait until three nodes have learned the same slots."""
-
-    def agree():
-        slots = {report["node"]: report["slots"] for report in client.status() if report.get("slots")}
-        return len(slots) == 3 and len(set(slots.values())) == 1
-
-    eventually(agree, 60)
-
-
-def set_cluster_id(script, nodes):
-    status = nodes[0].run("redpaxos status --timeout 10 || true")
-    (cluster_id,) = re.findall(r"^cluster id: (\w+)", status, re.MULTILINE)
-    for node in nodes:
-        node.run(script.replace("ID", cluster_id))
-    return cluster_id
-
-
-def connect_application(application, node, monkeypatch):
-    """Connect with the variables of the application's host, and with a node's current cluster name and ID."""
-    config = (node.root / "etc/redpaxos/config.toml").read_text().replace(str(node.root), str(application.root))
-    (application.root / "etc/redpaxos/config.toml").write_text(config)
-    for line in application.run("env | grep ^REDPAXOS_").splitlines():
-        monkeypatch.setenv(*line.split("=", 1))
-    return redpaxos.connect(timeout=60)
+from tests.project.manual.pages import ROOT
+from tests.project.manual.production import (
+    await_agreement,
+    connect_application,
+    rotate_password_and_certificate,
+    set_cluster_id,
+    steps,
+)
 
 
 def check_permissions(application, node, output):
@@ -67,19 +37,6 @@ def fetch(port, path):
         return response.read().decode()
 
 
-def restart_in_turn(script, servers, client):
-    """Restart one Redis server at a time. Every node must reconnect to it, and the cluster must take writes."""
-
-    def is_connected():
-        reports = read_reports(client.status())
-        return [server.state != "unreachable" for report in reports for server in report.servers] == [True] * 6
-
-    for server in servers:
-        server.run(script)
-        client.kv.put("colour", "blue")
-        eventually(is_connected, 60)
-
-
 def check_backup_age(node):
     """Run the installed cron job."""
     variable, job = (node.root / "etc/cron.d/redpaxos-backup-age").read_text().replace(str(node.root), "").splitlines()
@@ -87,37 +44,6 @@ def check_backup_age(node):
     name, seconds = node.run("cat /var/lib/prometheus/node-exporter/*.prom").split()
     assert name == "redpaxos_backup_timestamp_seconds"
     assert abs(time.time() - int(seconds)) < 3600
-
-
-def rotate_password_and_certificate(operator, servers, nodes, application, client, *, files, port):
-    trust_both, install_certificate, trust_new, add, load, install, revoke = steps("docs/security.md")
-
-    def log_in(login):
-        username, password = login.split()
-        options = {"ssl": True, "ssl_ca_certs": application.root / "etc/redpaxos/ca.pem", "retry": None}
-        with redis.Redis("127.0.0.1", port, username=username, password=password, **options) as server:
-            server.publish("redpaxos:heartbeat:test", "")
-
-    old_login = (files / "n1.login").read_text()
-    operator.run(add)
-    restart_in_turn(load, servers, client)
-    log_in(old_login)
-    nodes[0].run(install)
-    operator.run(revoke)
-    restart_in_turn(load, servers, client)
-    with pytest.raises(redis.AuthenticationError):
-        log_in(old_login)
-
-    operator.run(
-        "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=new -addext subjectAltName=IP:127.0.0.1"
-        " -keyout redis.key -out redis.pem; cp redis.pem new-ca.pem"
-    )
-    for host in (*nodes, application):
-        host.run(trust_both)
-    restart_in_turn(install_certificate, servers, client)
-    for host in (*nodes, application):
-        host.run(trust_new)
-    log_in((files / "n1.login").read_text())
 
 
 @pytest.mark.slow

@@ -210,7 +210,8 @@ def test_the_script_prints_no_users_for_bad_input(tmp_path: Path, arguments: lis
 def test_two_clusters_share_a_server_and_cannot_publish_for_each_other(tmp_path: Path, option: str) -> None:
     (block,) = (block for block in blocks("docs/security.md") if "--prefix" in block.text)
     shutil.copy(ROOT / "docs/deploy/acl.sh", tmp_path)
-    subprocess.run(["sh", "-ec", block.text.replace("acl.sh", f"acl.sh {option}")], cwd=tmp_path, check=True)
+    script = 'NAMES="n1 n2 n3"\n' + block.text.replace("acl.sh", f"acl.sh {option}")
+    subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
     # The fixture uses the default user until the server is up.
     acl_file = tmp_path / "loaded.acl"
     acl_file.touch()
