@@ -6,9 +6,9 @@ subclass can decide whether and when a message arrives, but cannot change it or 
 
 import copy
 import json
-from collections.abc import Callable
+from collections.abc import Callable, Hashable
 from contextlib import suppress
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, assert_never
 
@@ -29,6 +29,14 @@ class Receipt(NamedTuple):
     size_bytes: int
     deliver: Callable[[], None]
     original: WirePaxos
+
+
+@dataclass(slots=True, unsafe_hash=True)
+class _Content:
+    """A message with values. They are compared but not hashed, because they may be large."""
+
+    header: Hashable
+    values: object = field(hash=False)
 
 
 class _Receivable:
@@ -235,6 +243,21 @@ def value_bytes(original: WirePaxos) -> int:
     if isinstance(original, wire.Promise):
         return sum(len(vote.value) for vote in original.votes)
     return len(original.value) if isinstance(original, wire.Accept | wire.Decided) else 0
+
+
+def content_of(original: WirePaxos) -> Hashable:
+    """Return what a message has in common with its resent copies, and with no other message.
+
+    That includes the values, because a proposer with a stale store may use one ballot for two, which the roles detect.
+    It excludes an Accept's `chosen_through`, a hint that grows between resends.
+    """
+    match original:
+        case wire.Accept() | wire.Decided():
+            return _Content((type(original), original.ballot, original.slot), original.value)
+        case wire.Accepted() | wire.Prepare() | wire.Promise() | wire.Nack():
+            return original
+        case _:
+            assert_never(original)
 
 
 def _view(sender: str, decree: str, original: WirePaxos) -> Message:

@@ -22,3 +22,12 @@ def test_a_full_inbox_drops_only_paxos_messages_and_keeps_the_order():
     assert [getattr(message, "slot", message) for message in taken] == [0, "call", 1, "call", "call"]
     inbox.put_from_network(accept(3))
     assert (inbox.qsize(), inbox.dropped_count) == (1, 1)
+
+
+def test_a_message_that_did_not_fit_can_arrive_again_and_a_copy_is_not_counted_as_dropped():
+    inbox = Inbox("a1")
+    for slot in (0, 1, 2, 1):
+        inbox.put_from_network(accept(slot), slot)
+    assert (inbox.get().message.slot, inbox.dropped_count) == (0, 1)
+    inbox.put_from_network(accept(2), 2)
+    assert [inbox.get().message.slot for _ in range(inbox.qsize())] == [1, 2]

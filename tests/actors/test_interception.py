@@ -1,0 +1,77 @@
+"""Which messages an event loop puts into its actor's inbox. These tests run the cycles themselves."""
+
+import threading
+from functools import partial
+
+import pytest
+from msgspec.structs import replace
+
+from redpaxos.actors.interception import Interceptor
+from redpaxos.actors.link import Link
+from redpaxos.actors.messages import receipt_of
+from redpaxos.event_loop.cycles.acceptor import AcceptorCycle
+from redpaxos.event_loop.incoming.mailbox import LocalDelivery
+from redpaxos.paxos.ballot import END_SLOT, Ballot
+from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.messages.local import Suspected
+from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Nack, Prepare, Promise, Vote
+from tests.event_loop.stage import Stage
+
+BALLOT = Ballot(1, "n2")
+HIGHER = Ballot(2, "n2")
+ACCEPT = Accept(BALLOT, 5, b"tea", 0)
+DIFFERENT = [
+    Prepare(BALLOT, 0),
+    Prepare(BALLOT, 5),
+    Promise(BALLOT, 0, END_SLOT, ()),
+    Promise(BALLOT, 0, END_SLOT, (Vote(0, BALLOT, b"tea"),)),
+    ACCEPT,
+    replace(ACCEPT, ballot=HIGHER),
+    replace(ACCEPT, slot=6),
+    replace(ACCEPT, value=b"pie"),
+    Accepted(BALLOT, 5, 5),
+    Accepted(BALLOT, 5, 6),
+    Accepted(BALLOT, 5, 5, value_digest=1),
+    Nack(BALLOT, HIGHER),
+    Decided(BALLOT, 5, b"tea"),
+    Decided(BALLOT, 5, b"pie"),
+]
+
+
+@pytest.fixture
+def interceptor():
+    diverts_log = threading.Event()
+    diverts_log.set()
+    return Interceptor("n1", "acceptor", Link("n1", ()), diverts_log, may_rejoin=False)
+
+
+def new_stage(interceptor):
+    return Stage(partial(interceptor.make_cycle, AcceptorCycle))
+
+
+def take_all(interceptor):
+    return [receipt_of(interceptor.inbox.get().message) for _ in range(interceptor.inbox.qsize())]
+
+
+def test_the_inbox_holds_one_copy_of_each_message_and_a_dropped_one_arrives_again(interceptor):
+    stage = new_stage(interceptor)
+    routes = [("n2", LOG), ("n3", LOG), ("n2", decree_group("value"))]
+    for _ in range(2):
+        for sender, group in routes * 3:
+            stage.play(sender, *DIFFERENT, replace(ACCEPT, chosen_through=4), group=group)
+        assert [receipt.original for receipt in take_all(interceptor)] == DIFFERENT * len(routes)
+
+
+@pytest.mark.parametrize("event", ["restart", "suspicion"])
+def test_a_queued_copy_that_will_be_discarded_does_not_keep_out_the_next(interceptor, event):
+    stage = new_stage(interceptor)
+    stage.play("n2", ACCEPT)
+    if event == "restart":
+        stage = new_stage(interceptor)
+    else:
+        stage.mailbox.put_local(LocalDelivery(LOG, Suspected("n2")))
+    stage.play("n2", ACCEPT)
+    for receipt in take_all(interceptor):
+        receipt.deliver()
+    stage.drain()
+    assert stage.said.count(Accepted(BALLOT, 5, 5)) == 1
