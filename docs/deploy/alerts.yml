@@ -13,6 +13,11 @@ groups:
         for: 30s
         labels: {severity: critical}
         annotations: {summary: "The cluster cannot commit writes, because actors are hung. Run `redpaxos status` to see which."}
+      - alert: RedpaxosLogStalled
+        expr: redpaxos_warning{kind="log_stalled"} == 1
+        for: 30s
+        labels: {severity: critical}
+        annotations: {summary: "The leader at {{ $labels.instance }} gets no majority for a proposal, although a quorum responds. Run `redpaxos status`, and check whether an on_receive drops or delays messages."}
       - alert: RedpaxosNodeDown
         expr: up{job="redpaxos"} == 0 or redpaxos_has_leader == 0
         for: 2m
@@ -104,7 +109,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "Consumer {{ $labels.consumer }} has parked streams. See `redpaxos consumer ls`, then retry or skip them."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|store_damaged|consumer_parked"} == 1
+        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|actor_slow|log_stalled|store_damaged|consumer_parked"} == 1
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports the warning {{ $labels.kind }}. See its log for the remedy."}
@@ -136,6 +141,11 @@ groups:
         for: 30s
         labels: {severity: warning}
         annotations: {summary: "The actor at {{ $labels.instance }} is hung. Its log shows where the application's code is blocked."}
+      - alert: RedpaxosActorSlow
+        expr: redpaxos_warning{kind="actor_slow"} == 1
+        for: 30s
+        labels: {severity: warning}
+        annotations: {summary: "Paxos messages wait for the actor at {{ $labels.instance }}. Move slow work out of its on_receive and its proxy calls."}
       - alert: RedpaxosRedisConnectFailing
         expr: redpaxos_warning{kind="redis_connect_failing"} == 1
         for: 2m

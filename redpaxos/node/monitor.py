@@ -95,6 +95,7 @@ class Monitor:
         self._logged_kinds: set[str] = set()
         self._without_acceptor = ""  # The last finding about members without an acceptor, which is logged once.
         self._lost_entries = ""  # Likewise.
+        self._slow_actors: set[str] = set()  # The other actors that this leader has logged as slow.
         self._progress_log = ProgressLog()
         self._stopped = threading.Event()
         self._thread = make_thread("redpaxos-monitor", self._watch)
@@ -181,12 +182,21 @@ class Monitor:
         if lost and lost != self._lost_entries:
             _log.warning("node %s: %s", self.name, lost, extra={"event": "entries_lost"})
         self._lost_entries = lost
-        self._was_healthy = health.healthy and not found and not self._compared_warnings
+        self._log_slow_actors(health)
+        self._was_healthy = health.healthy and not (found or self._compared_warnings or self._slow_actors)
+
+    def _log_slow_actors(self, health: Health) -> None:
+        """As the leader, log each other actor that has become slow."""
+        warnings = health.early_warnings() if health.leader == self.name else []
+        texts = {each.node: each.text for each in warnings if each.kind == "actor_slow" and each.node != self.name}
+        for name in sorted(texts.keys() - self._slow_actors):
+            _log.warning("actor %s: %s", name, texts[name], extra={"event": "actor_slow"})
+        self._slow_actors = set(texts)
 
     def is_wide_look(self, check_count: int) -> bool:
         """Return whether this periodic check, identified by its number, should also query the other nodes."""
         has_clock_jumped = abs(_clock_offset_seconds() - self._compared_offset_seconds) > _JUMP_SECONDS
-        if has_clock_jumped or check_count <= _CLUSTER_CHECK_COUNT:
+        if has_clock_jumped or "log_stalled" in self._logged_kinds or check_count <= _CLUSTER_CHECK_COUNT:
             return True
         return check_count % (_HEALTHY_CHECK_COUNT if self._was_healthy else _CLUSTER_CHECK_COUNT) == 0
 

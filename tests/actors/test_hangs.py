@@ -5,7 +5,7 @@ import threading
 import pytest
 
 import redpaxos
-from redpaxos.actors import Acceptor, Learner, Proposer
+from redpaxos.actors import Accepted, Acceptor, Learner, Proposer
 from redpaxos.admin.health import Health
 from tests.helpers.inbox import wait_until
 
@@ -117,3 +117,28 @@ def test_a_proposer_that_blocks_only_a_decree_can_still_be_elected(start, client
     first.stop()
     client.kv.put("key", b"after")
     assert client.kv.get("key").value == b"after"
+
+
+def test_a_leader_that_drops_its_votes_is_reported_until_a_resent_one_is_passed_on(start, client, redpaxos_network):
+    drops_votes = threading.Event()
+
+    class Dropping(Proposer):
+        def on_receive(self, message):
+            if not (drops_votes.is_set() and isinstance(message, Accepted)):
+                super().on_receive(message)
+
+    def is_stalled():
+        return ("p1", "log_stalled") in [warning[:2] for warning in Health(client.status()).early_warnings()]
+
+    start(Dropping, 1)
+    client.propose("before")
+    drops_votes.set()
+
+    def stalls_a_proposal():
+        redpaxos_network.publish({"id": "x", "value": "during"})
+        return is_stalled()
+
+    wait_until(stalls_a_proposal, "the status reports the stall", SECONDS)
+    drops_votes.clear()
+    assert client.propose("during", id="x").revision == 2
+    wait_until(lambda: not is_stalled(), "the warning ends", SECONDS)

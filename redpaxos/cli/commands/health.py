@@ -72,7 +72,8 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
         is_healthy = seconds is not None and not has_fault
         # If the read failed although the reports show no fault, the read's error is the only explanation.
         if is_healthy or verdict.healthy:
-            notes = (verdict.full_warning, line, *verdict.absences(), verdict.redundancy_warning())
+            warnings = (verdict.full_warning, verdict.stall_note())
+            notes = (*warnings, line, *verdict.absences(), verdict.redundancy_warning())
             line = "; ".join(filter(None, notes))
         else:
             # The nodes' reports explain more than the read's error.
