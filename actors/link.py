@@ -1,10 +1,11 @@
-"""Drop the messages between a member and the rest of its network while a test has cut the member off."""
+"""Route a member's messages: inside its process, over the transport, or nowhere while a test has cut it off."""
 
 from collections.abc import Callable, Container, Sequence
 from functools import partial
 from threading import Thread
 from typing import Any
 
+from redpaxos.actors.local_reads import LocalReads
 from redpaxos.transport.base import Deliver, DeliverMany, Guest, HostingTransport, Transport
 
 
@@ -14,7 +15,8 @@ class Link:
     A member's node and its clients belong to one process, so they still reach each other while the link is cut.
     """
 
-    def __init__(self, name: str, cut_off_names: Container[str]) -> None:
+    def __init__(self, name: str, cut_off_names: Container[str], local_reads: LocalReads) -> None:
+        self.local_reads = local_reads
         self._name = name
         self._cut_off_names = cut_off_names
         # The names of the member's node and clients.
@@ -54,22 +56,31 @@ class Link:
 
 
 class LinkedTransport:
-    """A transport that silently drops what its link does not pass; see `Transport` for its methods."""
+    """A transport that keeps local reads in the process, and drops what its link does not pass; see `Transport`."""
 
     def __init__(self, transport: Transport, link: Link) -> None:
         self._transport = transport
         self._link = link
+        self._routes = link.local_reads.routes
         self.stats: Any = getattr(transport, "stats", None)  # A client's error messages name the servers.
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         self._transport.subscribe(channel, self._link.filtered(deliver))
 
     def publish(self, channel: str, payload: bytes) -> None:
-        if self._link.passes(channel):
+        if channel in self._routes:
+            self._routes[channel](channel, payload)
+        elif self._link.passes(channel):
             self._transport.publish(channel, payload)
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
-        if passed := [(channel, payload) for channel, payload in frames if self._link.passes(channel)]:
+        passed = []
+        for channel, payload in frames:
+            if channel in self._routes:
+                self._routes[channel](channel, payload)
+            elif self._link.passes(channel):
+                passed.append((channel, payload))
+        if passed:
             self._transport.publish_together(passed)
 
     def host(self, guest: Guest) -> tuple[Thread, Callable[[], None]] | None:
