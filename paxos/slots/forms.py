@@ -10,7 +10,14 @@ Every form decodes to a batch with the same revisions (batch.py), but not every 
     compacted   a MessagePack byte string                     no         no         tombstones
     stub        a compacted value without tombstones          no         no         -
 
-A reduced slot may also be purged, and then stays reduced.
+A slot only moves down this table, and may skip rows:
+
+- It is purged when some of its entries are trimmed, and keeps all actions without the trimmed values.
+- It is reduced when it is truncated before any entry is trimmed, and keeps its entries. A wipe also reduces the slots
+  with erased entries, and replaces those values. A reduced slot may also be purged, and then stays reduced.
+- It is compacted when it is truncated and all entries are trimmed, and keeps its ids with digests of their values.
+- It becomes a stub when it also has no ids left, but holds a stream's last version or the log's last time.
+- It is deleted when it is truncated and nothing of it has to remain.
 
 Other modules ask the questions below instead of testing for a form. Each answer names every form, so a new form is a
 type error until all questions are answered for it. A question reads only the value's header, unless it says otherwise.

@@ -3,6 +3,14 @@
 The name of an internal channel contains its sender and its target, which is a node or an *audience* such as the
 acceptors. A Redis ACL can therefore let each node publish only under its own name. The hash tag in braces keeps the
 channels on one shard of a Redis Cluster. The number in the tag is always 0.
+
+    target                          subscribers
+    everyone                        all event loops
+    acceptors, proposers, learners  those with that role
+    acceptors/others                all acceptors except the sender's
+    NAME                            one node or client
+    NAME/desk                       that node's proposer or learner
+    NAME/others                     that node's acceptor, for proposals sent only to a quorum
 """
 
 import re

@@ -120,6 +120,12 @@ def backup(
     responds within --timeout, saves the data of the most up-to-date node and warns about what may be missing.
 
     To verify a backup file without a cluster, use `redpaxos restore --verify-only FILE`.
+
+    When you pipe a backup, use `set -o pipefail` and a new file name, and do not let the reader pause for a minute.
+
+    Trims and retention continue during a backup, but the node that serves it frees their space only afterwards. If that
+    node restarts, or the command pauses for a minute, a trim can overtake the backup, which then fails with exit code
+    4. Commands may overlap, but leave time between them: a node frees no trimmed space while it serves any backup.
     """
     from redpaxos.admin.backup.directories import back_up_directories
     from redpaxos.admin.backup.scheduled import add_backup
@@ -241,6 +247,9 @@ def restore(*, file: BinaryIO, ids_above: int | None, cluster: Cluster, timeout:
 
     Exits with 3, without writing anything, if FILE is corrupt or the cluster has other data. After an interruption or
     exit code 5, run the command again to resume. Warns if the original cluster is still running.
+
+    If the time in a file's name is in the future, a clock was wrong. --verify-only then names the newest backup if that
+    is another file. Reading from a pipe needs space in $TMPDIR.
     """
     from concurrent.futures import ThreadPoolExecutor
 

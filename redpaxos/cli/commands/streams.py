@@ -56,6 +56,9 @@ def import_(*, file: str, import_id: str | None, cluster: Cluster, timeout: floa
 
     An invalid line exits with 2, and one above the nodes' size limit with 3. In a file, both are found before anything
     is appended. With -o json, prints id, appended, skipped, first_revision and last_revision.
+
+    Remove the versions from the export of a trimmed log. To copy a running log, pipe `log tail --from 1 -o json` into
+    `log import - --id NAME`. After an interruption, repeat both commands.
     """
     from redpaxos.cli.entry_import import import_entries
 

@@ -21,6 +21,9 @@ def wipe(
 
     One node at a time pauses to rebuild its files, and needs twice their size in free disk space. The command is safe
     to interrupt and to repeat. --timeout limits the whole wipe.
+
+    For --skip-absent, a node also counts as absent if it joins during the wipe, or is still rebuilding for an
+    interrupted one.
     """
     with cluster.connect() as client:
         nodes = client.wipe(history=history, skip_absent=skip_absent, forget=forget, progress=say, timeout=timeout)

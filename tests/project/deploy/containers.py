@@ -1,6 +1,18 @@
 """`make containers`: test the image and the Compose files on a Docker engine.
 
 It needs only the standard library, because redpaxos and its clients run in the containers.
+
+For each cluster, it publishes proposals, replaces a volume, kills containers, restarts the cluster, and reads
+everything back. It uses its own project names, image names and ports, so your clusters can keep running.
+
+The results below come from one emulated Debian 13 machine with Docker 26.1, Compose 2.26 and systemd 257. The base
+images were stand-ins, built from Debian 12's Python and Redis.
+
+- actors.yaml passed, including a subclass and a new volume for each kind of actor. A restore has not run.
+- roles.yaml passed. A restore has not run.
+- compose.yaml and publish.yaml passed, including the gateway, `make up` after a wipe, a backup and a restore.
+- On the same machine, actors under systemd passed the setup with TLS and the ACL, a subclass, a stop, a kill, a reboot,
+  a full backup, and an acceptor's new disk. Separate hosts, and a new disk for a proposer or learner, have not run.
 """
 
 import json
