@@ -35,6 +35,7 @@ Shared definitions
     prefixes       the common prefix of keys
     errors         the exceptions of this package
     releases       the release that introduced each feature
+    retry          when an unanswered request is sent again
     settings       times and sizes that a deployment may change
 
 How a node runs its roles

@@ -9,6 +9,7 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.quorum import Quorum
+from redpaxos.paxos.retry import Latency
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.formats import Releases
@@ -46,6 +47,11 @@ class CycleTime:
         # Until this time, other nodes' messages may be late, because they wait behind a burst of published requests.
         self.burst_until = 0.0
 
+    @property
+    def seconds(self) -> float:
+        """Return `milliseconds` in seconds."""
+        return self.milliseconds / 1000
+
 
 class NodeContext(Struct, frozen=True):
     """A node's name, voters, settings, incarnation and priority."""
@@ -73,6 +79,8 @@ class NodeContext(Struct, frozen=True):
     abandoned_end: int = 0
     # The `value_bytes` of leaders, each with the time until which it counts (paxos/requests/size_limit.py).
     leader_limits: dict[int, float] = {}
+    # How long a phase of a decree takes. A decree's own roles are too short-lived to learn that.
+    decree_latency: Latency = field(default_factory=Latency)
 
     @property
     def first_number(self) -> int:

@@ -15,6 +15,7 @@ The log: many slots under one leader, as in section 3 of the paper
     thrifty_quorum        sends a proposal to only a quorum while no other is in flight
     decision_broadcaster  sends the values chosen at this node's ballot to the other learners
     catch_up              a learner that fetches the slots it has missed
+    page_sources          whom that learner asks next
     standalone_acceptor   drops the votes of an acceptor that has no replica on its node
     upgrades              how the cluster version and the cluster id affect a leader
 

@@ -13,11 +13,13 @@ Only one page is in flight, which bounds both Redis's buffer and the time for wh
 learner requests the next page before it stores the current one, so the two nodes work in parallel.
 """
 
+from math import inf
 from typing import assert_never, get_args
 
 from msgspec.structs import replace
 
 from redpaxos.paxos.consensus.learner import Learner, VotingMessage
+from redpaxos.paxos.consensus.page_sources import PageSources
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
@@ -35,6 +37,7 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
 )
 from redpaxos.paxos.releases import RESTORE_GATE_RELEASE
+from redpaxos.paxos.retry import LARGE_PAGE_BYTES, RetryTimeout
 from redpaxos.paxos.settings import page_pause
 from redpaxos.paxos.slots.forms import can_be_executed, is_rewritten_by_truncation
 from redpaxos.paxos.slots.reading import learned_page, numbering_of
@@ -60,7 +63,10 @@ CATCH_UP = "catch-up"
 NEXT_PAGE = "next-page"
 """The name of the timer for the pause between two pages."""
 
-_NODES_AHEAD_COUNT = 8
+# Without any answer, the timeout of a request grows to this many times `retry_seconds`.
+_LONGEST_TIMEOUT_FACTOR = 2
+# A page in transit is assumed to hold up the leader's heartbeats for at most this long.
+_LONGEST_SILENCE_SECONDS = 5.0
 # After this many timeouts at one slot, a learner that lacks only the numbering sends the value to the others.
 _OFFER_TIMEOUT_COUNT = 4
 # A learner without state truncates its log each time that it has fetched this much.
@@ -82,14 +88,16 @@ class CatchingUpLearner(Learner):
         self._releases = context.releases
         # Slots below this are learned only from pages with numberings, because this node lacks ids that affect them.
         self._numbered_end = store_reader.horizon(group).end_slot if group == LOG else 0
-        # Nodes that are ahead of this one, most recent first. They are tried in turn, so a dead one costs one timeout.
-        self._nodes_ahead: list[str] = []
+        self._time = context.time
+        self._sources = PageSources()
+        longest_seconds = _LONGEST_TIMEOUT_FACTOR * context.settings.retry_seconds
+        self._timeout = RetryTimeout(context.settings.fetch_backoff_seconds, longest_seconds)
+        # When the last heartbeat arrived from another node, unless an acceptor has lost that leader since.
+        self._heartbeat_at = -inf
+        # Whether the last request went to a learner that had just reported the slots, and so is likely to send them.
+        self._expects_page = False
         # An acceptor has dropped its votes below this slot, and its node may have no learner to ask.
         self._dropped_end = 0
-        # The number of requests sent so far. It selects the next node to ask.
-        self._asked_count = 0
-        # The number of consecutive timeouts without a new slot.
-        self._timeout_count = 0
         # The value of `next_slot` when the running catch-up timer was started; -1 while none runs.
         self._waiting_at = -1
         # Whether a page has arrived and the next one is expected. A busy node may be slow to send it.
@@ -116,11 +124,16 @@ class CatchingUpLearner(Learner):
                 return self._handle_chosen_page(source, message)
             case AskChosen():
                 return self._answer(source, message)
-            case Heartbeat() | ProbeReply():
-                # No pre-vote has the number 0 (Acceptor._refer_to_learner).
-                if isinstance(message, ProbeReply) and message.number == 0:
-                    self._dropped_end = max(self._dropped_end, message.chosen_through)
+            case Heartbeat():
+                self._heartbeat_at = -inf if source == self._node else self._time.milliseconds / 1000
                 return self._note_chosen_end(source, message.chosen_through)
+            case ProbeReply():
+                if not message.hears_leader and source != self._node:
+                    self._heartbeat_at = -inf
+                # No pre-vote has the number 0 (Acceptor._refer_to_learner).
+                if message.number == 0:
+                    self._dropped_end = max(self._dropped_end, message.chosen_through)
+                return self._note_chosen_end(source, message.chosen_through, has_learner=message.priority > 0)
             case SnapshotPage():
                 # A node that fetches a snapshot also needs the log up to its slot. Without a leader, no other message
                 # reports that slot.
@@ -174,12 +187,11 @@ class CatchingUpLearner(Learner):
         """Deliver the slots whose votes or decisions have arrived, unless the next slot needs a numbering."""
         return NOTHING if self._needs_numbering() else super()._deliver_chosen()
 
-    def _note_chosen_end(self, source: str, chosen_through: int) -> Effects:
+    def _note_chosen_end(self, source: str, chosen_through: int, *, has_learner: bool = True) -> Effects:
         """Record that `source` reports every slot below `chosen_through` as chosen."""
         if chosen_through > self.next_slot and source != self._node:
             self.known_end = max(self.known_end, chosen_through)
-            others = [node for node in self._nodes_ahead if node != source]
-            self._nodes_ahead = [source, *others][:_NODES_AHEAD_COUNT]
+            self._sources.note_ahead(source, has_learner=has_learner)
         return self._wait_if_behind()
 
     def _wait_if_behind(self) -> Effects:
@@ -188,10 +200,16 @@ class CatchingUpLearner(Learner):
         if is_timer_running or self.next_slot >= self.known_end:
             return NOTHING
         self._waiting_at = self.next_slot
-        wait_seconds = self._settings.retry_seconds if self._is_fetching else self._settings.fetch_backoff_seconds
+        is_page_due = self._is_fetching or (self._expects_page and self._timeout.sent_count > 0)
+        wait_seconds = max(self._timeout.seconds, self._settings.retry_seconds if is_page_due else 0.0)
         return Effects(
             timers=(StartTimer(CATCH_UP, wait_seconds, jitter_seconds=self._settings.fetch_backoff_seconds),)
         )
+
+    def _wait_again(self) -> Effects:
+        """Restart the catch-up timer if slots are missing."""
+        self._waiting_at = -1
+        return self._wait_if_behind()
 
     # ---- requests ----------------------------------------------------------------------------------------------------
 
@@ -201,16 +219,25 @@ class CatchingUpLearner(Learner):
         if expiry.timer == NEXT_PAGE:
             # During the pause the missing slots may have arrived in other messages.
             self._is_fetching = self._is_fetching and is_behind
-            return self._ask_for_page(self._page_source) if self._is_fetching else NOTHING
+            return self._ask(self._page_source) if self._is_fetching else NOTHING
         if expiry.timer != CATCH_UP:
             return NOTHING
-        is_stuck = is_behind and self.next_slot == self._waiting_at
-        self._waiting_at = -1
-        request = self._ask_next() if is_stuck else NOTHING
-        self._timeout_count = self._timeout_count + 1 if request.send else 0
-        if self._timeout_count >= _OFFER_TIMEOUT_COUNT:
-            request += self._offer_next()
-        return request + self._wait_if_behind()
+        if is_behind and self.next_slot == self._waiting_at:
+            if self._is_page_in_transit():
+                return self._wait_again()
+            self._is_fetching = False
+            request = self._ask(self._sources.take_next())
+            return request + self._offer_next() if self._timeout.sent_count >= _OFFER_TIMEOUT_COUNT else request
+        # The requested slot has arrived in another message.
+        self._timeout.cancel()
+        self._sources.begin_round()
+        return self._wait_again()
+
+    def _is_page_in_transit(self) -> bool:
+        """Return whether the heartbeats have stopped since a request, as they do behind a large page on a slow link."""
+        silent_seconds = self._time.seconds - self._heartbeat_at
+        is_silent = 1.5 * self._settings.heartbeat_seconds < silent_seconds < _LONGEST_SILENCE_SECONDS
+        return is_silent and self._timeout.sent_count > 0
 
     def _offer_next(self) -> Effects:
         """Send the next slot's chosen value to all learners, if this one knows it and waits for its numbering.
@@ -223,18 +250,19 @@ class CatchingUpLearner(Learner):
         chosen = [(ballot, value) for ballot, value in tally.values.items() if ballot in tally.won | tally.decided]
         return sending(LEARNERS, ChosenPage(self.next_slot, (max(chosen),), self.next_slot + 1)) if chosen else NOTHING
 
-    def _ask_next(self) -> Effects:
-        """Ask the next of the nodes that are ahead. After the last of them, ask the acceptors.
+    def _ask(self, target: str) -> Effects:
+        """Request the missing slots from a node or from the acceptors, and wait for the answer.
 
         If an acceptor has dropped the votes, all learners are asked too.
         """
-        self._is_fetching = False
-        index = self._asked_count % (len(self._nodes_ahead) + 1)
-        self._asked_count += 1
-        if index < len(self._nodes_ahead):
-            return self._ask_for_page(self._nodes_ahead[index])
+        # Without a leader, an election may be waiting for these slots, so each source gets only the short wait.
+        self._expects_page = target == self._sources.live_learner and self._heartbeat_at > -inf
+        self._sources.live_learner = ""
+        self._timeout.sent(self._time.seconds)
+        if target != ACCEPTORS:
+            return self._ask_for_page(target) + self._wait_again()
         everyone = self._ask_for_page(LEARNERS) if self.next_slot < self._dropped_end else NOTHING
-        return self._ask_acceptors() + everyone
+        return self._ask_acceptors() + everyone + self._wait_again()
 
     def _ask_for_page(self, node: str) -> Effects:
         return sending(node, AskChosen(self.next_slot, wants_numberings=self._needs_numbering()))
@@ -274,9 +302,26 @@ class CatchingUpLearner(Learner):
             if self.next_slot <= vote.slot <= self._horizon() and self._fits_known_value(vote):
                 self._note_vote(vote.slot, vote.ballot, acceptor)
         chosen = self._deliver_chosen()
-        if former_next_slot < self.next_slot < self.known_end:
-            return chosen + self._ask_acceptors()
-        return chosen
+        if self.next_slot == former_next_slot:
+            return self._note_useless(sum([len(vote.value) for vote in page.votes]))
+        if self._is_fetching:
+            # The votes are late, and a learner's next page is already requested.
+            return chosen
+        self._note_answer()
+        is_behind = self.next_slot < self.known_end
+        return chosen + self._ask(self._sources.live_learner or ACCEPTORS) if is_behind else chosen
+
+    def _note_answer(self) -> None:
+        """End the pending request, because a page has brought new slots. Its timer counts as stopped."""
+        self._timeout.answered(self._time.seconds)
+        self._sources.begin_round()
+        self._waiting_at = -1
+
+    def _note_useless(self, page_bytes: int) -> Effects:
+        """Handle a page without a new slot. The awaited page may be queued behind it, so its wait starts again."""
+        if page_bytes < LARGE_PAGE_BYTES or not self._timeout.sent_count:
+            return NOTHING
+        return self._wait_again()
 
     def _fits_known_value(self, vote: Vote) -> bool:
         """Return False if this learner knows a different value for the vote's slot and ballot.
@@ -301,11 +346,11 @@ class CatchingUpLearner(Learner):
         if page.first_slot <= self.next_slot:
             effects += self._learn_from(page)
         effects += self._deliver_chosen()
+        page_bytes = sum([len(value) for _, value in page.values])
         # The page contained no new slot, so the next request is left to the catch-up timer.
         if self.next_slot == former_next_slot:
-            return effects + self._note_chosen_end(source, page.end)
-        self._timeout_count = 0
-        page_bytes = sum([len(value) for _, value in page.values])
+            return effects + self._note_useless(page_bytes) + self._note_chosen_end(source, page.end)
+        self._note_answer()
         self._fetched_bytes = self._fetched_bytes + page_bytes if self.next_slot < page.end else 0
         if self._fetched_bytes >= _TRUNCATION_BYTES and self._fetched_bytes % _TRUNCATION_BYTES < page_bytes:
             effects += self._follow_truncation(source, page)
@@ -367,12 +412,8 @@ class CatchingUpLearner(Learner):
         was_pause_useless = self._is_fetching and source_end == self._end_at_pause
         if is_first_page or was_pause_useless:
             self._fetched_from = (self.next_slot, source_end)
-        elif not self._is_fetching:
-            # This catch-up is complete, so its timer with the long wait counts as stopped. The next missing slot then
-            # starts a timer with the short wait.
-            self._waiting_at = -1
         waiting = self._note_chosen_end(source, source_end)
-        return waiting + self._ask_or_pause(source, source_end) if self._is_fetching else waiting
+        return self._ask_or_pause(source, source_end) if self._is_fetching else waiting
 
     def _ask_or_pause(self, source: str, source_end: int) -> Effects:
         """Request the next page, either immediately or after a pause that limits the load on the other nodes.
@@ -385,10 +426,10 @@ class CatchingUpLearner(Learner):
         decided_count = source_end - first_source_end
         pause_seconds = page_pause(self._settings, self._fetched_bytes)
         if not pause_seconds or decided_count == 0 or learned_count <= 2 * decided_count:
-            return self._ask_for_page(source)
+            return self._ask(source)
         self._page_source = source
         self._end_at_pause = source_end
-        return Effects(timers=(StartTimer(NEXT_PAGE, pause_seconds),))
+        return self._wait_again() + Effects(timers=(StartTimer(NEXT_PAGE, pause_seconds),))
 
 
 def _numbered_through(slot: int, page: ChosenPage) -> Horizon | None:

@@ -30,6 +30,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import Promise
+from redpaxos.paxos.retry import RetryTimeout, backoff
 from redpaxos.paxos.settings import Settings, batch_limit
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
@@ -40,13 +41,12 @@ DecreeProposerMessage = PhaseMessage | Propose | FindDecision | Withdraw | Chose
 BACK_OFF = "back-off"
 """The timer for a proposer's backoff after a rejection."""
 
-_RESEND_DOUBLINGS = 3
-_BACK_OFF_DOUBLINGS = 30
+_LONGEST_TIMEOUT_FACTOR = 8
 
 
 def retry_seconds(settings: Settings, resend_count: int) -> float:
     """Return how long a decree's proposer waits for replies after `resend_count` resends."""
-    return settings.retry_seconds * (1 << min(resend_count, _RESEND_DOUBLINGS))
+    return backoff(settings.retry_seconds, _LONGEST_TIMEOUT_FACTOR * settings.retry_seconds, resend_count)
 
 
 class DecreeProposer(Proposer):
@@ -66,6 +66,8 @@ class DecreeProposer(Proposer):
         self._refusal_count = 0
         # How often the retry timer was started in this campaign.
         self._resend_count = 0
+        self._time = context.time
+        self._timeout = RetryTimeout(0.0, 0.0, context.decree_latency)
 
     def handle(self, source: str, message: DecreeProposerMessage) -> Effects:
         """Handle client requests, the decision, and the messages of both phases."""
@@ -80,6 +82,7 @@ class DecreeProposer(Proposer):
                 return self._withdraw(message)
             case Chosen():
                 self._note_chosen(message)
+                self._timeout.answered(self._time.seconds)
                 return self._end()
             case Forget():
                 return self._end()
@@ -120,6 +123,7 @@ class DecreeProposer(Proposer):
 
     def _campaign(self) -> Effects:
         self._resend_count = 0
+        self._timeout.cancel()
         return super()._campaign()
 
     def _keep_promise(self, phase: Preparing, acceptor: str, promise: Promise) -> None:
@@ -137,6 +141,7 @@ class DecreeProposer(Proposer):
 
     def _elected(self, won: Preparing) -> Effects:
         """Become leader. If no acceptor in the quorum has voted and the queue is empty, the decree is undecided."""
+        self._timeout.answered(self._time.seconds)
         effects = super()._elected(won)
         # `won.leading` is now the proposer's phase. Had an acceptor reported a vote, the call above would have proposed
         # its value again in slot 0.
@@ -147,6 +152,7 @@ class DecreeProposer(Proposer):
         # The proposer gives up the ballot, because the next query needs its own campaign, and a leading proposer does
         # not start one. The retry timer may keep running: an idle proposer ignores its expiry.
         self.phase = Idle()
+        self._timeout.cancel()
         return effects + sending_local(Undecided())
 
     def _has_free_slot(self, phase: Leading) -> bool:
@@ -179,6 +185,10 @@ class DecreeProposer(Proposer):
 
     # ---- rejections and timers ---------------------------------------------------------------------------------------
 
+    def _become_idle(self) -> Effects:
+        self._timeout.cancel()
+        return super()._become_idle()
+
     def _is_beaten_by(self, promised: Ballot) -> bool:
         """Return whether a rejection preempts the current ballot.
 
@@ -198,8 +208,8 @@ class DecreeProposer(Proposer):
         effects = super()._lost_to(ballot)
         self._is_backing_off = True
         self._refusal_count += 1
-        doubled_seconds = self._settings.backoff_base_seconds * 2 ** min(self._refusal_count, _BACK_OFF_DOUBLINGS)
-        limit_seconds = min(self._settings.backoff_cap_seconds, doubled_seconds)
+        settings = self._settings
+        limit_seconds = backoff(settings.backoff_base_seconds, settings.backoff_cap_seconds, self._refusal_count)
         return effects + Effects(timers=(StartTimer(BACK_OFF, 0.0, jitter_seconds=limit_seconds),))
 
     def _end_back_off(self) -> Effects:
@@ -217,4 +227,4 @@ class DecreeProposer(Proposer):
         resend_count = 0 if decides_members(self.group) else self._resend_count
         self._resend_count += 1
         seconds = retry_seconds(self._settings, resend_count)
-        return StartTimer(RETRY, seconds, jitter_seconds=seconds)
+        return StartTimer(RETRY, max(seconds, self._timeout.sent(self._time.seconds)), jitter_seconds=seconds)

@@ -30,7 +30,8 @@ from redpaxos.paxos.messages.local import (
     Withdraw,
     Withdrawn,
 )
-from redpaxos.paxos.messages.wire import Accept
+from redpaxos.paxos.messages.wire import Accept, Promise
+from redpaxos.paxos.retry import RetryTimeout
 from redpaxos.paxos.settings import batch_limit
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
@@ -41,6 +42,8 @@ LogProposerMessage = (
 )
 
 _COMMAND_TYPES = frozenset(get_args(LogCommand))
+# Without any answer, the retry timeout grows to this many times `retry_seconds`.
+_LONGEST_TIMEOUT_FACTOR = 4
 
 
 class LogProposer(Proposer):
@@ -69,6 +72,10 @@ class LogProposer(Proposer):
         self._executed_clock = clock
         # This node's own time when the log's clock last advanced; -1 before the first batch of a term.
         self._advanced_at = -1
+        retry_seconds = context.settings.retry_seconds
+        self._timeout = RetryTimeout(retry_seconds, _LONGEST_TIMEOUT_FACTOR * retry_seconds)
+        # When the last slot was learned or the last promise arrived, in milliseconds.
+        self._progressed_at = 0
 
     @property
     def proposed_end(self) -> int:
@@ -82,7 +89,9 @@ class LogProposer(Proposer):
         """Handle new actions, learned slots, and the messages of both phases."""
         match message:
             case Chosen():
-                return self._chosen(message)
+                self._progressed_at = self._time.milliseconds
+                effects = self._chosen(message)
+                return effects + self._end_timeout() if self._timeout.sent_count else effects
             case Executed():
                 self._executed_clock = message.clock
                 # A leader's clock is ahead of the executed slots, and must not go back.
@@ -135,6 +144,15 @@ class LogProposer(Proposer):
 
     # ---- phase 1 -----------------------------------------------------------------------------------------------------
 
+    def _campaign(self) -> Effects:
+        self._timeout.cancel()
+        return super()._campaign()
+
+    def _keep_promise(self, phase: Preparing, acceptor: str, promise: Promise) -> None:
+        super()._keep_promise(phase, acceptor, promise)
+        self._progressed_at = self._time.milliseconds
+        self._timeout.answered(self._time.seconds)
+
     def _repropose(self, phase: Preparing) -> Effects:
         """Re-propose the slots for which a quorum has reported its votes, and request the next pages of votes.
 
@@ -159,7 +177,10 @@ class LogProposer(Proposer):
         # cut short the sessions that other leaders have renewed since.
         self.clock = self._executed_clock
         self._advanced_at = -1
-        return super()._elected(won)
+        elected = super()._elected(won)
+        if not won.leading.in_flight:
+            self._timeout.cancel()
+        return elected
 
     # ---- phase 2 -----------------------------------------------------------------------------------------------------
 
@@ -190,9 +211,6 @@ class LogProposer(Proposer):
         (single,) = proposed
         accept = Accept(single.ballot, single.slot, single.value, self.next_slot)
         return self.thrifty_quorum.propose(accept) + Effects(timers=self._keep_retrying(phase), send_local=(single,))
-
-    def _retry_timer(self) -> StartTimer:
-        return StartTimer(RETRY, self._settings.retry_seconds)
 
     def _chosen(self, chosen: Chosen) -> Effects:
         """Remove a learned slot from the window. Step down if it was chosen at a higher ballot."""
@@ -226,6 +244,34 @@ class LogProposer(Proposer):
     def values_in_flight(self) -> dict[int, bytes]:
         """Return the values that this leader has proposed and not yet learned, by slot."""
         return self.phase.in_flight if isinstance(self.phase, Leading) else {}
+
+    # ---- lost messages -----------------------------------------------------------------------------------------------
+
+    def _retry_timer(self) -> StartTimer:
+        return StartTimer(RETRY, self._timeout.sent(self._time.seconds))
+
+    def _become_idle(self) -> Effects:
+        self._timeout.cancel()
+        return super()._become_idle()
+
+    def _end_timeout(self) -> Effects:
+        """Learn from the first slot since the retry timer started. A long timer must not delay the next retry."""
+        was_extended = self._timeout.seconds > self._settings.retry_seconds
+        self._timeout.answered(self._time.seconds)
+        if not was_extended or not isinstance(self.phase, Leading):
+            return NOTHING
+        self._is_retrying = False
+        return Effects(timers=self._keep_retrying(self.phase))
+
+    def _resend(self) -> Effects:
+        """Resend only after a whole timeout without progress. Until then the acceptors are slow, and need no copies."""
+        phase = self.phase
+        is_overdue = self.next_slot < phase.resend_below if isinstance(phase, Leading) else isinstance(phase, Preparing)
+        progressed_at = self._progressed_at / 1000
+        if not is_overdue or progressed_at <= self._timeout.last_sent_at:
+            return super()._resend()
+        due_at = progressed_at + self._timeout.sent(progressed_at)
+        return Effects(timers=(StartTimer(RETRY, max(0.0, due_at - self._time.seconds)),))
 
     # ---- for the leader's fast path (paxos/fast_path.py), which proposes one operation without this role ---------
 

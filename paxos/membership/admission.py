@@ -44,6 +44,7 @@ from redpaxos.paxos.messages.membership import AskState, Members, RegisterStore,
 from redpaxos.paxos.messages.replicas import AskSnapshot
 from redpaxos.paxos.messages.rollback_detection import RollbackMessage
 from redpaxos.paxos.messages.wire import Accept, AskReport, Decided, Heartbeat, Prepare, Report
+from redpaxos.paxos.retry import backoff
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import PeerStore
 
@@ -213,7 +214,7 @@ class Admission:
         Their replies also reveal an existing cluster.
         """
         pause = StartTimer(REGISTER_STORE, self._pause_seconds, self._pause_seconds)
-        self._pause_seconds = min(2 * self._pause_seconds, self._settings.backoff_cap_seconds)
+        self._pause_seconds = backoff(self._pause_seconds, self._settings.backoff_cap_seconds)
         return Effects(send=(Send(ACCEPTORS, RegisterStore(self._store_id)),), timers=(pause,))
 
     def _register(self, source: str, message: RegisterStore) -> Effects:

@@ -24,6 +24,7 @@ from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.messages.local import Begin, Expired, Refreshed, StateTransferred, Suspected
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
+from redpaxos.paxos.retry import LARGE_PAGE_BYTES, Latency
 from redpaxos.paxos.settings import page_pause
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import KnownChosen, PeerStore, Promised, Record, Truncated, Voted
@@ -142,6 +143,10 @@ class StateTransfer:
         # Whether a page was requested and has not arrived. Only that page is accepted: each page is compared with the
         # store, so the records of the previous page must be written first.
         self._is_asking = False
+        self._time = context.time
+        self._latency = Latency()
+        # When each member was first and last asked for its next page.
+        self._asked_at: dict[str, tuple[float, float]] = {}
         # The acceptor store of each member, on which all replies so far agree.
         self._stores: dict[str, str] = {}
 
@@ -185,11 +190,17 @@ class StateTransfer:
         self._is_asking = True
         # The reply to this request is newer than every suspicion so far.
         self._suspected.discard(source)
-        timeout = StartTimer(STATE_LOST, self._settings.retry_seconds * _TIMEOUT_FACTOR)
+        now = self._time.seconds
+        first_asked_at, _ = self._asked_at.get(source, (now, now))
+        self._asked_at[source] = first_asked_at, now
         return Effects(
             send=(Send(EVERYONE, Members(self._membership)), Send(source, self._next_requests[source])),
-            timers=(timeout,),
+            timers=(self._timer(STATE_LOST, _TIMEOUT_FACTOR),),
         )
+
+    def _timer(self, name: str, factor: int = 1) -> StartTimer:
+        """Return a timer of `factor` times `retry_seconds`, or a longer one if pages are late."""
+        return StartTimer(name, max(factor * self._settings.retry_seconds, self._latency.timeout(self._time.seconds)))
 
     def _expired(self, message: Expired) -> Effects:
         """Handle a timer: request the next page, switch to the next member, or ask the replica again."""
@@ -203,12 +214,16 @@ class StateTransfer:
 
     def _take(self, source: str, page: StatePage) -> Effects:
         """Store the expected page, and continue with the next page or the next member."""
+        if source in self._asked_at and page.asked == self._next_requests[source]:
+            self._latency.observe(*self._asked_at.pop(source), self._time.seconds)
+        page_bytes = sum([len(vote.value) for vote in page.votes])
         is_from_asked_member = self._is_asking and source == self._sources[0]
-        # Any other page is late or a duplicate.
+        # Any other page is late or a duplicate. The awaited page may be queued behind it, so its wait starts again.
         if not is_from_asked_member or page.asked != self._next_requests[source]:
-            return NOTHING
+            may_delay = self._is_asking and page_bytes >= LARGE_PAGE_BYTES
+            return Effects(timers=(self._timer(STATE_LOST, _TIMEOUT_FACTOR),)) if may_delay else NOTHING
         self._is_asking = False
-        self.received_bytes += sum([len(vote.value) for vote in page.votes])
+        self.received_bytes += page_bytes
         self._check_stores(source, page)
         for state in page.groups:
             if state.group == LOG:
@@ -264,7 +279,7 @@ class StateTransfer:
         The reply only has to show that the snapshot exists, so its content is not used.
         """
         self._awaits_replica = True
-        timer = StartTimer(REPLICA, self._settings.retry_seconds)
+        timer = self._timer(REPLICA)
         # Nodes that do not know this one as a member would give its replica no snapshot.
         sends = Send(EVERYONE, Members(self._membership)), Send(self._node, AskSnapshot(self._truncated_slot))
         return Effects(send=sends, timers=(timer,))

@@ -26,6 +26,7 @@ from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.replica.executor import skipped_machines
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.retry import LARGE_PAGE_BYTES, RetryTimeout
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotPart
 
@@ -175,11 +176,9 @@ class SnapshotTransfer:
         self._received_bytes = 0
         # Whether the response to the last request is complete.
         self._is_answered = True
-        # The multiplier for the retry delay. It doubles on a duplicate response, which shows that the source is just
-        # slow.
-        self._retry_factor = 1
-        # Whether the last request was sent before the previous response was complete.
-        self._asked_twice = False
+        self._time = context.time
+        # The wait for the next page.
+        self._timeout = RetryTimeout(self._settings.retry_seconds, _MAX_RETRY_FACTOR * self._settings.retry_seconds)
         # The number of requests since the last response.
         self._unanswered_count = 0
         # Sources that stopped responding or have a corrupt snapshot. They are retried if all others fail.
@@ -219,8 +218,7 @@ class SnapshotTransfer:
     def _ask(self) -> Effects:
         """Request the next pages. After several requests without a response, broadcast to all replicas."""
         self._unanswered_count += 1
-        # This request is a retry if the last response was incomplete.
-        self._asked_twice = not self._is_answered
+        self._timeout.sent(self._time.seconds)
         self._received_bytes = 0
         self._is_answered = False
         if self._unanswered_count > _MAX_UNANSWERED:
@@ -236,9 +234,8 @@ class SnapshotTransfer:
     def _ask_later(self) -> Effects:
         """Schedule the next request. If the last response is incomplete, wait longer, to avoid duplicate pages."""
         if self._is_answered:
-            seconds = self._settings.snapshot_pause_seconds
-        else:
-            seconds = self._settings.retry_seconds * self._retry_factor
+            self._timeout.answered(self._time.seconds)
+        seconds = self._settings.snapshot_pause_seconds if self._is_answered else self._timeout.seconds
         return Effects(timers=(StartTimer(ASK, seconds),))
 
     def _give_up(self) -> None:
@@ -262,10 +259,14 @@ class SnapshotTransfer:
         """Return whether this part begins the snapshot of an older node that lacks one of this node's machines."""
         return part.number == 0 and not self._machines.isdisjoint(skipped_machines(part.content))
 
+    def _drop_page(self, page: SnapshotPage) -> Effects:
+        """Ignore a page. The awaited one may be queued behind it, so its wait starts again."""
+        return NOTHING if self._is_answered or len(page.content) < LARGE_PAGE_BYTES else self._ask_later()
+
     def _accept_page(self, source: str, page: SnapshotPage) -> Effects:
         """Append a page to the current part, and store the part once it is complete."""
         if not self._may_accept(source, page):
-            return NOTHING
+            return self._drop_page(page)
         is_first_page = (page.number, page.begin) == (0, 0)
         is_other_snapshot = self._copier is None or page.slot != self._copier.slot
         if is_first_page and is_other_snapshot:
@@ -275,12 +276,7 @@ class SnapshotTransfer:
             self._content = b""
         copier = self._copier
         if copier is None or not self._is_next(page, copier):
-            # Drop an out-of-order page. After a retry it is probably a duplicate, which means that the source is just
-            # slow and needs more time.
-            if self._asked_twice:
-                self._asked_twice = False
-                self._retry_factor = min(2 * self._retry_factor, _MAX_RETRY_FACTOR)
-            return NOTHING
+            return self._drop_page(page)
         self._unanswered_count = 0
         self._content += page.content
         self._received_bytes += len(page.content)
@@ -300,6 +296,7 @@ class SnapshotTransfer:
         if not part.digest:
             return Effects(save=(part,)) + self._ask_later()
         self._last = part
+        self._is_answered = True
         return self._complete()
 
     def _complete(self) -> Effects:

@@ -28,6 +28,7 @@ from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Deposed, Elected, Expired, IdDrawn, Propose, Upgraded
 from redpaxos.paxos.messages.wire import AskReport, FindLeader
 from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, QUOTA_RELEASE
+from redpaxos.paxos.retry import backoff
 from redpaxos.paxos.storage.cluster_id import FOUNDER, draw_cluster_id
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import PeerStore
@@ -156,7 +157,7 @@ class ClusterUpgrade:
         if not self._cluster_id.is_awaited:
             return NOTHING
         effects = Effects(timers=(StartTimer(FOUND, self._pause_seconds),))
-        self._pause_seconds = min(2 * self._pause_seconds, _LONGEST_PAUSE_SECONDS)
+        self._pause_seconds = backoff(self._pause_seconds, _LONGEST_PAUSE_SECONDS)
         if self._has_enough_offers():
             effects += self._generate_id(self._lowest_offer())
         return effects

@@ -19,6 +19,7 @@ from redpaxos.paxos.errors import Diagnosis, Remedy, UnrepairableError
 from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
 from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, VoteCopy
 from redpaxos.paxos.releases import STORE_CHECK_RELEASE
+from redpaxos.paxos.retry import RetryTimeout
 from redpaxos.paxos.slots.forms import is_chosen_value, is_kept_for_notes, is_rewritten_by_truncation, keeps_commands
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.reader import StoreReader
@@ -54,6 +55,8 @@ class Repair:
         # The queue of damaged rows, each with its number of consecutive failed attempts.
         self.damaged: dict[Damage, int] = {}
         self._attempt: _Attempt | None = None
+        seconds = context.settings.retry_seconds * _TIMEOUT_FACTOR
+        self._timeout = RetryTimeout(seconds, 2 * seconds)
 
     def add(self, damage: Damage) -> Effects:
         """Queue a damaged row, and start repairing it if the queue was empty."""
@@ -70,15 +73,15 @@ class Repair:
         self._attempt = None
         if attempt is not None and is_damaged(attempt.damage, self._store_reader):
             self._count_failure(attempt)
-        timeout = _continue_after(self._context.settings.retry_seconds * _TIMEOUT_FACTOR)
         if self._context.releases.cluster < STORE_CHECK_RELEASE:
-            return timeout
+            return _continue_after(self._timeout.seconds)
         damage = next(iter(self.damaged))
         if not is_damaged(damage, self._store_reader):
             # The last attempt's record is written, or the row was truncated.
             del self.damaged[damage]
             return sending_local(DamageRepaired(damage)) + (_continue_after(0.0) if self.damaged else NOTHING)
         self._attempt = _Attempt(damage)
+        timeout = _continue_after(self._timeout.sent(self._context.time.seconds))
         return sending(EVERYONE, AskCopy(damage.group, damage.slot)) + timeout
 
     def take(self, source: str, copy: LearnedCopy | VoteCopy) -> Effects:
@@ -88,6 +91,8 @@ class Repair:
             return NOTHING
         if (copy.group, copy.slot) != (attempt.damage.group, attempt.damage.slot):
             return NOTHING
+        if source != self._context.node:
+            self._timeout.answered(self._context.time.seconds)
         if isinstance(copy, VoteCopy):
             return self._take_vote(attempt, source, copy)
         if copy.is_damaged:

@@ -7,6 +7,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.headers import has_headers
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend, WireMessage
 from redpaxos.paxos.releases import CHAIN_RELEASE, HEADERS_RELEASE
+from redpaxos.paxos.retry import backoff
 from redpaxos.paxos.values import Append
 from redpaxos.rpc.connection import PAUSE_SECONDS, Connection
 from redpaxos.rpc.engine import Engine
@@ -27,19 +28,22 @@ async def submit_chain(engine: Engine, appends: Sequence[Append], timeout: float
     await engine.leaders.require_release(CHAIN_RELEASE, "importing entries", timeout)
     if engine.connection.release < HEADERS_RELEASE and any(has_headers(each.values) for each in appends):
         await engine.leaders.require_release(HEADERS_RELEASE, "importing headers", timeout)
-    seconds = _FIRST_ATTEMPT_SECONDS
+    latency = engine.connection.latencies[SubmitAppend]
+    seconds = max(_FIRST_ATTEMPT_SECONDS, min(latency.timeout(loop.now), timeout / 2))
     while loop.now < deadline:
         leader = engine.leaders.leader or await engine.leaders.find(leads, deadline)
         if leader is None:
             break
         request = SubmitAppend(appends[0], next(engine.connection.numbers), leader.incarnation, tuple(appends[1:]))
+        sent_at = loop.now
         outcomes = await _attempt(engine.connection, leader.node, request, min(deadline, loop.now + seconds))
         if settled := list(takewhile(lambda outcome: outcome.kind in _SETTLED, outcomes)):
+            latency.observe(sent_at, sent_at, loop.now)
             return settled
         engine.leaders.suspect(leader)
         if not outcomes:
             # Late answers are ignored, so with any upper bound a slow leader could answer every attempt in vain.
-            seconds *= 2
+            seconds = backoff(seconds, timeout)
         await loop.sleep(min(deadline, loop.now + PAUSE_SECONDS))
     raise engine.connection.unknown_outcome(f"no answer within {timeout} s", appends[0].id)
 

@@ -5,7 +5,6 @@ from redpaxos.paxos.messages.wire import LogPage, ReadLog
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.loop import Work
-from redpaxos.rpc.reads import PAGE_SECONDS
 
 
 class ReadAhead:
@@ -30,7 +29,7 @@ class ReadAhead:
         following = page.entries[-1].revision + 1 if page.entries else page.end_revision
         if following < page.end_revision:
             # The short timeout also ends the task if the caller abandons its read.
-            self._early[following] = loop.start(self._request(following, PAGE_SECONDS))
+            self._early[following] = loop.start(self._request(following, self._engine.reads.page_seconds))
         return source, page
 
     def _request(self, revision: int, timeout: float) -> Work[tuple[str, LogPage]]:

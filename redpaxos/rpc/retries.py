@@ -12,6 +12,7 @@ from contextlib import suppress
 from redpaxos.errors import NotDoneError, OtherClusterError, RejectedError
 from redpaxos.paxos.groups import LOG, decides_members
 from redpaxos.paxos.messages.wire import NO_LOG, NO_QUORUM, OVERLOADED
+from redpaxos.paxos.retry import backoff
 from redpaxos.rpc.commands import Commands, Committed
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, leads
 from redpaxos.rpc.loop import Loop, Work
@@ -57,7 +58,7 @@ class Retries:
             except NotDoneError as error:
                 self._commands.check_other_calls((group, request_id), error)
                 raise
-            pause_seconds = min(2 * pause_seconds, _LONGEST_PAUSE_SECONDS)
+            pause_seconds = backoff(pause_seconds, _LONGEST_PAUSE_SECONDS)
             timeout = round(deadline - loop.now, 2)  # Rounded, because error messages include it.
 
     async def _await_retry(
@@ -69,7 +70,7 @@ class Retries:
         has_recovered = False
         while loop.now < deadline and not await self._has_quorum(group, min(deadline, loop.now + pause_seconds)):
             has_recovered = str(refusal) != OVERLOADED
-            pause_seconds = min(2 * pause_seconds, _LONGEST_PAUSE_SECONDS)
+            pause_seconds = backoff(pause_seconds, _LONGEST_PAUSE_SECONDS)
         if deadline - loop.now < (_COMMIT_SECONDS if has_recovered else refusal_seconds):
             raise refusal
 

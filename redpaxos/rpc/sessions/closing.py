@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterable
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.wire import Call, FindLeader, ResultKind, Results, WireMessage
+from redpaxos.paxos.retry import backoff
 from redpaxos.paxos.values import CloseSession, Operations
 from redpaxos.rpc.connection import RESULTS, Connection
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder
@@ -65,7 +66,7 @@ class CloseConfirmation:
                 connection.where,
             )
             return
-        self._pause_seconds = min(2 * self._pause_seconds, SEARCH_SECONDS)
+        self._pause_seconds = backoff(self._pause_seconds, SEARCH_SECONDS)
         self._timer = loop.at(min(self._deadline, loop.now + self._pause_seconds), self._repeat)
         leader = self._leaders.leader
         if leader is None or self._pause_seconds == SEARCH_SECONDS:

@@ -7,6 +7,7 @@ round. Rounds get longer while the leader is slow, and shorter while it responds
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
+from redpaxos.paxos.retry import Latency, backoff
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.rpc.loop import Loop, Timer, cancel_timer
 from redpaxos.rpc.sessions.backlog import PendingOperation
@@ -32,13 +33,25 @@ class ResendTimer:
         self._settings = settings
         self._on_due = on_due
         self._round_seconds = settings.first_resend_seconds
+        self._latency = Latency()
+        self._started_at = 0.0
+        # When the first of the rounds without any response began; None after a response.
+        self.silent_since: float | None = None
 
     def start(self) -> None:
         """Begin a round, unless one is running."""
         if self.timer is None:
             self.has_progressed = False
             self.round += 1
-            self.timer = self._loop.at(self._loop.now + self._round_seconds, self._on_due)
+            self._started_at = self._loop.now
+            self.timer = self._loop.at(self._started_at + self._round_seconds, self._on_due)
+
+    def end_silence(self, since: float) -> None:
+        """Give the next rounds as much time as a late response has needed, even beyond the limit of the backoff."""
+        now = self._loop.now
+        self.silent_since = None
+        self._latency.observe(since, self._started_at, now)
+        self._round_seconds = max(self._round_seconds, self._latency.timeout(now))
 
     def stop(self) -> None:
         """Cancel the round that is running, if there is one."""
@@ -55,11 +68,14 @@ class ResendTimer:
         late = [pending for pending in unanswered if pending.resend_round < self.round]
         was_answer_due = bool(late) or is_opening
         is_leader_silent = was_answer_due and not self.has_progressed
+        if is_leader_silent and self.silent_since is None:
+            self.silent_since = self._started_at
         # If a later operation has a response, the late ones were lost. Otherwise they may be in the leader's queue.
         may_be_queued = bool(late) and late[-1].number > self.last_answered
         if may_be_queued or is_leader_silent:
             # Back off, because each resend makes that queue longer: an operation sent twice is logged twice.
-            self._round_seconds = min(2 * self._round_seconds, self._settings.last_resend_seconds)
+            longest_seconds = max(self._settings.last_resend_seconds, self._latency.timeout(self._loop.now))
+            self._round_seconds = backoff(self._round_seconds, longest_seconds)
         else:
             # The leader keeps up, so the rounds get shorter again, by a quarter each time.
             self._round_seconds = max(0.75 * self._round_seconds, self._settings.first_resend_seconds)

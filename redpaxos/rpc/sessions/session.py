@@ -24,6 +24,7 @@ from redpaxos.paxos.machines.raised import Raised
 from redpaxos.paxos.messages.reads import RESTORING
 from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results
 from redpaxos.paxos.replica.sessions import TOO_MANY_KEPT_RESULTS
+from redpaxos.paxos.retry import backoff
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.paxos.values import MAX_OPERATION_COUNT, OpenSession, Operations
 from redpaxos.rpc.connection import Connection
@@ -39,8 +40,6 @@ from redpaxos.rpc.window import Window
 
 _LONGEST_SEARCH_SECONDS = 1.0
 """Searches can be infrequent, because a new leader notifies the clients that have searched for it."""
-_DOUBLING_COUNT = 30
-"""The pause before a search doubles at most this many times, so that many rejections cannot overflow a float."""
 _UNKNOWN = "no answer came in time: the operation may have been executed, or may be later"
 # Enum member lookup is slow in Python 3.11.
 _OPENED = ResultKind.OPENED
@@ -305,9 +304,10 @@ class ClientSession:
         """
         self._backlog.close_attempt(attempt)
         if self._leader is not None and self._leader.node == node:
-            seconds = self._settings.first_pause_seconds * 2 ** min(self._refusal_count, _DOUBLING_COUNT)
+            settings = self._settings
+            seconds = backoff(settings.first_pause_seconds, settings.last_pause_seconds, self._refusal_count)
             self._refusal_count += 1
-            self._leave_leader(min(seconds, self._settings.last_pause_seconds))
+            self._leave_leader(seconds)
 
     def _leave_leader(self, pause_seconds: float) -> None:
         """Stop sending to the current leader, and search for the leader again after this pause."""
@@ -333,7 +333,7 @@ class ClientSession:
             found = await self._sessions.leaders.search(leads, loop.now + seconds)  # For a proposer that leads.
             if found is not None:
                 break
-            seconds = min(2 * seconds, _LONGEST_SEARCH_SECONDS)
+            seconds = backoff(seconds, _LONGEST_SEARCH_SECONDS)
         self._is_searching = False
         if found is not None:
             self.follow(found)
@@ -343,6 +343,8 @@ class ClientSession:
     def handle_results(self, message: Results) -> None:
         """Finish the operations that have a result, and send those that now fit the window."""
         self._refusal = ""
+        if self._resending.silent_since is not None:
+            self._resending.end_silence(self._resending.silent_since)
         expired: set[int] = set()
         for result in message.results:
             if result.kind is _OPENED:

@@ -18,6 +18,11 @@ WAIT = Effects(timers=(StartTimer(CATCH_UP, SETTINGS.fetch_backoff_seconds, SETT
 LEADER_KNOWS_FIVE = Heartbeat(Ballot(3, "p1"), 5)
 
 
+def waiting(seconds: float) -> Effects:
+    """Return the effects that start the catch-up timer."""
+    return Effects(timers=(StartTimer(CATCH_UP, seconds, SETTINGS.fetch_backoff_seconds),))
+
+
 def new_learner(node: str = "n9") -> CatchingUpLearner:
     """Return a learner that has received nothing."""
     return CatchingUpLearner(LOG, context(node), empty_store(node))
@@ -59,10 +64,10 @@ def test_a_stuck_learner_asks_the_nodes_ahead_in_turn_and_then_the_acceptors() -
     learner.handle("p2", LEADER_KNOWS_FIVE)
     asked = [learner.handle("n9", Expired(CATCH_UP)) for _ in range(4)]
     assert asked == [
-        sending("p2", AskChosen(0)) + WAIT,
+        sending("p2", AskChosen(0)) + waiting(SETTINGS.retry_seconds),
         sending("p1", AskChosen(0)) + WAIT,
-        sending(ACCEPTORS, AskVotes(0, 4)) + WAIT,
-        sending("p2", AskChosen(0)) + WAIT,
+        sending(ACCEPTORS, AskVotes(0, 4)) + waiting(0.1),
+        sending("p2", AskChosen(0)) + waiting(0.2),
     ]
 
 
@@ -75,7 +80,8 @@ def test_the_sender_of_a_later_slot_is_asked_for_the_missing_ones() -> None:
 def test_a_learner_that_makes_progress_asks_no_node() -> None:
     learner = new_learner()
     learner.handle("p1", LEADER_KNOWS_FIVE)
-    learner.handle("n8", ChosenPage(0, ((FIRST, VALUE),), 1))
+    assert learner.handle("n8", ChosenPage(0, ((FIRST, VALUE),), 1)).timers == WAIT.timers
+    learner.handle("p1", Decided(FIRST, 1, VALUE))
     assert learner.handle("n9", Expired(CATCH_UP)) == WAIT
 
 
@@ -126,9 +132,9 @@ def test_a_learner_far_behind_pauses_between_pages_while_others_decide() -> None
     )
     rest = StartTimer(NEXT_PAGE, SETTINGS.page_pause_seconds)
     assert learner.handle("p1", ChosenPage(10, ((FIRST, VALUE),) * 10, 104)) == Effects(
-        send_local=chosen_slots(10, 20), timers=(rest,)
+        send_local=chosen_slots(10, 20), timers=(*waiting(SETTINGS.retry_seconds).timers, rest)
     )
-    assert learner.handle("n9", Expired(NEXT_PAGE)) == sending("p1", AskChosen(20))
+    assert learner.handle("n9", Expired(NEXT_PAGE)) == sending("p1", AskChosen(20)) + waiting(SETTINGS.retry_seconds)
 
 
 def test_a_learner_pauses_only_if_it_learns_more_than_twice_as_fast_as_others_decide() -> None:
@@ -174,8 +180,7 @@ def test_while_pages_arrive_no_other_node_is_asked_before_one_is_overdue() -> No
     learner = new_learner()
     patient = StartTimer(CATCH_UP, SETTINGS.retry_seconds, SETTINGS.fetch_backoff_seconds)
     assert learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9)).timers == (patient,)
-    learner.handle("p1", ChosenPage(1, ((FIRST, VALUE),), 9))
-    assert learner.handle("n9", Expired(CATCH_UP)) == Effects(timers=(patient,)), "it moved on"
+    assert learner.handle("p1", ChosenPage(1, ((FIRST, VALUE),), 9)).timers == (patient,), "the wait starts again"
     assert learner.handle("n9", Expired(CATCH_UP)) == sending("p1", AskChosen(2)) + WAIT, "the next page is lost"
 
 
@@ -216,6 +221,7 @@ def test_own_proposals_of_many_terms_use_no_more_memory_than_one_window() -> Non
 def test_acceptors_that_have_more_than_one_page_of_votes_are_asked_for_the_rest_immediately() -> None:
     learner = new_learner()
     learner.handle("p1", LEADER_KNOWS_FIVE)
+    learner.handle("n9", Expired(CATCH_UP))  # p1 does not answer.
     page = VotesPage((Vote(0, FIRST, VALUE), Vote(1, FIRST, VALUE)))
     assert learner.handle("a1", page) == NOTHING
     effects = learner.handle("a2", page)

@@ -1,0 +1,82 @@
+"""When to send an unanswered request again. Nodes and clients share these rules.
+
+A fixed timeout buries a slow link or a slow actor under copies, each of which delays the next answer further. So the
+timeout grows with each retry, and starts from the time that recent answers have taken. Where answers are prompt, a lost
+message is still retried after the first timeout. docs/internals/protocol.md#retries lists the timers.
+
+Callers pass in the time, in seconds of a monotonic clock.
+"""
+
+LARGE_PAGE_BYTES = 16 * 1024
+"""A useless page of this size may have delayed the awaited one, whose wait then starts again."""
+
+_LONGEST_LATENCY_SECONDS = 15.0
+# An estimate expires after this many times its own length, so that an old pause does not delay a later retry.
+_LIFETIME_FACTOR = 8
+_AMBIGUITY_FACTOR = 3
+_MOST_DOUBLINGS = 32
+
+
+def backoff(first_seconds: float, longest_seconds: float, retry_count: int = 1) -> float:
+    """Return a timeout that has doubled with each retry, up to a limit."""
+    return min(first_seconds * (1 << min(retry_count, _MOST_DOUBLINGS)), longest_seconds)
+
+
+class Latency:
+    """Estimates how long the answers to one kind of request take. The estimate rises at once, and falls gradually."""
+
+    def __init__(self) -> None:
+        self._seconds = 0.0
+        self.expires_at = 0.0
+
+    def timeout(self, now: float) -> float:
+        """Return the wait after which an answer is overdue, or 0 if there was no recent answer."""
+        return 2 * self._seconds if now < self.expires_at else 0.0
+
+    def observe(self, first_sent_at: float, last_sent_at: float, now: float) -> None:
+        """Record an answer, which may belong to any copy of its request.
+
+        An answer that closely follows the last copy suggests that the earlier ones were lost rather than late. Losses
+        therefore cannot raise the estimate above a small multiple of the real latency.
+        """
+        seconds = min(now - first_sent_at, _AMBIGUITY_FACTOR * (now - last_sent_at), _LONGEST_LATENCY_SECONDS)
+        former_seconds = self.timeout(first_sent_at) / 2
+        self._seconds = max(seconds, (seconds + former_seconds) / 2)
+        self.expires_at = now + _LIFETIME_FACTOR * self._seconds
+
+
+class RetryTimeout:
+    """The timeout of one request at a time. Concurrent requests each have their own, and may share a `latency`."""
+
+    def __init__(self, first_seconds: float, longest_seconds: float, latency: Latency | None = None) -> None:
+        """Only late answers, and no mere silence, raise the timeout above `longest_seconds`."""
+        self.latency = latency or Latency()
+        # How often the pending request was sent; 0 if there is none.
+        self.sent_count = 0
+        # The timeout of its last copy.
+        self.seconds = first_seconds
+        self.last_sent_at = 0.0
+        self._first_sent_at = 0.0
+        self._first_seconds = first_seconds
+        self._longest_seconds = max(first_seconds, longest_seconds)
+
+    def sent(self, now: float) -> float:
+        """Record that the request was sent, and return its timeout. Each retry doubles the total wait."""
+        if not self.sent_count:
+            self._first_sent_at = now
+        self.last_sent_at = now
+        backoff_seconds = backoff(self._first_seconds, self._longest_seconds, max(0, self.sent_count - 1))
+        self.sent_count += 1
+        self.seconds = max(backoff_seconds, self.latency.timeout(now))
+        return self.seconds
+
+    def answered(self, now: float) -> None:
+        """End the pending request, if there is one, and learn from its duration."""
+        if self.sent_count:
+            self.latency.observe(self._first_sent_at, self.last_sent_at, now)
+        self.cancel()
+
+    def cancel(self) -> None:
+        """End the pending request without an answer."""
+        self.sent_count = 0
+        self.seconds = self._first_seconds

@@ -1,0 +1,51 @@
+"""Request one large response, in attempts that share the request's number."""
+
+from collections.abc import Callable
+from typing import Self
+
+from redpaxos.paxos.messages.wire import WireMessage
+from redpaxos.paxos.retry import RetryTimeout
+from redpaxos.rpc.connection import Connection, Response, topic_of
+
+
+class Exchange:
+    """Keeps a response that arrives between two attempts, and adapts their timeout to the link.
+
+    On a slow link that is when a page arrives, because the search for the next node is answered only behind it.
+    """
+
+    def __init__(
+        self,
+        connection: Connection,
+        group: str,
+        request: WireMessage,
+        timeout: RetryTimeout,
+        is_wanted: Callable[[WireMessage], bool],
+    ) -> None:
+        self._connection = connection
+        self._group = group
+        self._request = request
+        self._timeout = timeout
+        self._is_wanted = is_wanted
+        self._topic = topic_of(group, request)
+        self._response: Response | None = None
+
+    def __enter__(self) -> Self:
+        self._connection.listen(self._topic, self._receive)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._connection.stop_listening(self._topic, self._receive)
+
+    async def attempt(self, node: str, deadline: float, least_seconds: float = 0.0) -> Response | None:
+        """Return the wanted response if it has arrived. Otherwise ask this node once, and return its response."""
+        if self._response is not None:
+            return self._response
+        now = self._connection.loop.now
+        until = min(deadline, now + max(least_seconds, self._timeout.sent(now)))
+        return await self._connection.ask(node, self._request, until, group=self._group)
+
+    def _receive(self, source: str, message: WireMessage) -> None:
+        if self._is_wanted(message):
+            self._response = source, message
+            self._timeout.answered(self._connection.loop.now)
