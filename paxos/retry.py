@@ -2,7 +2,7 @@
 
 A fixed timeout buries a slow link or a slow actor under copies, each of which delays the next answer further. So the
 timeout grows with each retry, and starts from the time that recent answers have taken. Where answers are prompt, a lost
-message is still retried after the first timeout. docs/internals/protocol.md#retries lists the timers.
+message is still retried after the first timeout. docs/internals/protocol.md#retry-timers lists the timers.
 
 Callers pass in the time, in seconds of a monotonic clock.
 """
@@ -10,6 +10,8 @@ Callers pass in the time, in seconds of a monotonic clock.
 LARGE_PAGE_BYTES = 16 * 1024
 """A useless page of this size may have delayed the awaited one, whose wait then starts again."""
 
+# A lower latency is not worth remembering, because it would extend no timeout.
+_PROMPT_SECONDS = 0.02
 _LONGEST_LATENCY_SECONDS = 15.0
 # An estimate expires after this many times its own length, so that an old pause does not delay a later retry.
 _LIFETIME_FACTOR = 8
@@ -42,7 +44,7 @@ class Latency:
         seconds = min(now - first_sent_at, _AMBIGUITY_FACTOR * (now - last_sent_at), _LONGEST_LATENCY_SECONDS)
         former_seconds = self.timeout(first_sent_at) / 2
         self._seconds = max(seconds, (seconds + former_seconds) / 2)
-        self.expires_at = now + _LIFETIME_FACTOR * self._seconds
+        self.expires_at = now + _LIFETIME_FACTOR * self._seconds if self._seconds > _PROMPT_SECONDS else 0.0
 
 
 class RetryTimeout:

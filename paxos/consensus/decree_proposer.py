@@ -46,7 +46,8 @@ _LONGEST_TIMEOUT_FACTOR = 8
 
 def retry_seconds(settings: Settings, resend_count: int) -> float:
     """Return how long a decree's proposer waits for replies after `resend_count` resends."""
-    return backoff(settings.retry_seconds, _LONGEST_TIMEOUT_FACTOR * settings.retry_seconds, resend_count)
+    seconds = settings.retry_seconds
+    return backoff(seconds, _LONGEST_TIMEOUT_FACTOR * seconds, resend_count) if resend_count else seconds
 
 
 class DecreeProposer(Proposer):

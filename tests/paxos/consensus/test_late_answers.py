@@ -1,0 +1,115 @@
+"""Proposers and learners send no copies while answers are merely late."""
+
+import pytest
+
+from redpaxos.paxos.ballot import END_SLOT, Ballot
+from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
+from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
+from redpaxos.paxos.consensus.proposer import RETRY
+from redpaxos.paxos.context import CycleTime
+from redpaxos.paxos.effects import ACCEPTORS, NOTHING
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Chosen, Expired, Propose
+from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, ProbeReply, Promise, Vote, VotesPage
+from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, started
+from tests.paxos.consensus.proposers import leading
+
+VALUE = batch(BLUE)
+
+
+@pytest.fixture
+def time():
+    return CycleTime()
+
+
+@pytest.fixture
+def proposer(time):
+    """A leader with three slots in flight since the time 0."""
+    return leading(*(Vote(slot, Ballot(1, "p0"), VALUE) for slot in range(3)), time=time)
+
+
+@pytest.fixture
+def learner(time):
+    """A learner that has asked the leader for a page at the time 0."""
+    learner = CatchingUpLearner(LOG, context("n9", time=time), empty_store("n9"))
+    learner.handle("p1", Heartbeat(FIRST, 9000))
+    assert asked(learner) == ["p1"]
+    return learner
+
+
+def asked(learner):
+    return [send.target for send in learner.handle("n9", Expired(CATCH_UP)).send]
+
+
+def votes(learner, slot):
+    learner.handle("a1", VotesPage((Vote(slot, FIRST, VALUE),)))
+    return learner.handle("a2", VotesPage((Vote(slot, FIRST, VALUE),)))
+
+
+def test_a_leader_resends_only_after_a_whole_timeout_without_progress(proposer, time):
+    time.milliseconds = 100
+    proposer.handle("p1", Chosen(0, FIRST, VALUE))
+    time.milliseconds = 250
+    waiting = proposer.handle("p1", Expired(RETRY))
+    assert (waiting.send, started(waiting)[RETRY].after_seconds) == ((), pytest.approx(0.1))
+    time.milliseconds = 350
+    assert [send.message.slot for send in proposer.handle("p1", Expired(RETRY)).send] == [1, 2]
+
+
+@pytest.mark.parametrize(("answer_milliseconds", "next_timeout"), [(1, 0.25), (900, 3.8)])
+def test_a_leader_keeps_a_long_timeout_only_if_the_answer_was_late(proposer, time, answer_milliseconds, next_timeout):
+    for milliseconds in (250, 500, 1000):
+        time.milliseconds = milliseconds
+        assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == time.seconds
+    time.milliseconds += answer_milliseconds
+    assert started(proposer.handle("p1", Chosen(0, FIRST, VALUE)))[RETRY].after_seconds == next_timeout
+
+
+def test_a_decree_waits_as_long_as_the_previous_one_needed(time):
+    shared = context(time=time)
+    first, second = (DecreeProposer(f"decree:{name}", shared, empty_store()) for name in "ab")
+    first.handle("p1", Propose((BLUE,)))
+    time.milliseconds = 400
+    for acceptor in ("a1", "a2"):
+        first.handle(acceptor, Promise(FIRST, 0, END_SLOT, ()))
+    assert started(second.handle("p1", Propose((BLUE,))))[RETRY].after_seconds == 0.8
+
+
+def test_a_learner_waits_for_a_page_that_holds_up_the_heartbeats(learner, time):
+    time.milliseconds = 900
+    assert asked(learner) == []
+    assert started(learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9000)))[CATCH_UP].after_seconds == 1.8
+
+
+@pytest.mark.parametrize(
+    ("source", "sign"), [("p1", Heartbeat(FIRST, 9000)), ("a1", ProbeReply(1, False, FIRST, 9000))]
+)
+def test_a_learner_asks_elsewhere_if_the_link_is_free_or_the_leader_is_dead(learner, time, source, sign):
+    time.milliseconds = 300
+    learner.handle(source, sign)
+    assert asked(learner) == [ACCEPTORS]
+
+
+def test_a_learner_does_not_wait_for_heartbeats_forever(learner, time):
+    time.milliseconds = 5000
+    assert asked(learner) == [ACCEPTORS]
+
+
+def test_a_large_duplicate_restarts_the_wait_for_the_next_page(learner):
+    page = ChosenPage(0, ((FIRST, VALUE),) * 1000, 9000)
+    learner.handle("p1", page)
+    repeated = learner.handle("p2", page)
+    assert (repeated.send, list(started(repeated))) == ((), [CATCH_UP])
+    assert learner.handle("p2", ChosenPage(0, ((FIRST, VALUE),), 9000)) == NOTHING
+
+
+def test_a_learner_returns_from_the_votes_to_a_leader_that_is_alive(learner):
+    assert asked(learner) == [ACCEPTORS]
+    learner.handle("p1", Heartbeat(FIRST, 9000))
+    assert [send.target for send in votes(learner, 0).send] == ["p1"]
+
+
+def test_late_votes_start_no_second_copy(learner):
+    learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9000))
+    late = votes(learner, 1)
+    assert (late.send_local, late.send) == ((Chosen(1, FIRST, VALUE),), ())

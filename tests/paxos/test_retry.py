@@ -1,0 +1,45 @@
+"""Timeouts grow while answers are late, but not because messages were lost."""
+
+import pytest
+
+from redpaxos.paxos.retry import Latency, RetryTimeout, backoff
+
+
+def test_backoff_doubles_up_to_its_limit_after_any_number_of_retries():
+    assert [backoff(1, 5, count) for count in (0, 1, 2, 3, 10**6)] == [1, 2, 4, 5, 5]
+
+
+def test_each_retry_doubles_the_total_wait():
+    timeout = RetryTimeout(1, 4)
+    assert [timeout.sent(0) for _ in range(5)] == [1, 1, 2, 4, 4]
+    timeout.cancel()
+    timeout.answered(10)
+    assert timeout.sent(10) == 1
+
+
+@pytest.mark.parametrize("latency_seconds", [0.4, 0.9, 2.7, 9.6])
+def test_late_answers_soon_need_no_retry(latency_seconds):
+    timeout, now = RetryTimeout(0.25, 1), 0
+    for _ in range(4):
+        answer_at, copies = now + latency_seconds, 0
+        while now < answer_at:
+            now += timeout.sent(now)
+            copies += 1
+        timeout.answered(now := answer_at)
+    assert copies == 1
+
+
+def test_losing_every_first_copy_does_not_raise_the_timeout():
+    timeout = RetryTimeout(0.25, 1)
+    for now in range(20):
+        assert timeout.sent(now) == 0.25
+        timeout.sent(now + 0.25)
+        timeout.answered(now + 0.26)
+
+
+def test_an_estimate_falls_with_prompt_answers_and_expires_without_any():
+    latency = Latency()
+    latency.observe(0, 0, 2)
+    assert (latency.timeout(2), latency.timeout(60)) == (4, 0)
+    latency.observe(3, 3, 3)
+    assert latency.timeout(3) == 2

@@ -1,0 +1,71 @@
+"""A client sends no copies while answers are merely late, and uses a late answer."""
+
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.reads import Answer
+from redpaxos.paxos.messages.wire import LogPage, Outcome, OutcomeKind, ReadLog, Submit
+from redpaxos.paxos.values import Command
+from tests.rpc.rig import Rig
+from tests.rpc.samples import ENTRY
+from tests.rpc.session_rig import located
+
+
+def submits_during(rig, tenths, leader):
+    """Answer the client's searches for this many tenths of a second, and return where it has sent commands."""
+    for _ in range(tenths):
+        rig.wait(0.1)
+        rig.names(leader, leader)
+    return [target for target, message in rig.sent() if isinstance(message, Submit)]
+
+
+def test_a_slow_leader_gets_one_copy_of_a_command_and_its_successor_is_found_as_quickly_as_ever():
+    rig = Rig()
+    rig.names("n1", "n1")
+    rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
+    assert len(submits_during(rig, 16, "n1")) > 1
+    rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", ()))
+    rig.start(rig.engine.carry_out(LOG, "s", Command("s", b"1"), 60.0))
+    assert submits_during(rig, 16, "n1") == ["n1"]
+    assert submits_during(rig, 3, "n2") == ["n2"]
+
+
+def test_a_page_that_arrives_during_the_next_search_is_used_and_extends_the_timeout():
+    rig = Rig()
+    reads = rig.engine.reads
+    reads.prefer("n1")
+    task = rig.start(reads.read_page(LOG, ReadLog(7, 1), LogPage, "", 60.0))
+    rig.wait(3)
+    rig.receive("n1", LogPage(7, (), 1))
+    rig.names("n2", "n2")
+    assert task.take() == ("n1", LogPage(7, (), 1))
+    assert reads.page_seconds == 6
+
+
+def test_a_watch_uses_changes_that_arrive_during_the_next_search():
+    rig = Rig()
+    rig.engine.reads.prefer("n1")
+    task = rig.start(rig.engine.reads.watch("kv", b"", "", 60.0))
+    ((_, read),) = rig.sent()
+    rig.wait(3)
+    rig.receive("n1", Answer(read.number, True, b"changes"))
+    rig.names("n1", "n1")
+    assert task.take() == b"changes"
+
+
+def test_a_repeated_request_adapts_to_late_answers():
+    rig, copies = Rig(), []
+    for number in range(2):
+        rig.start(rig.engine.connection.ask("n1", ReadLog(number, 1), rig.now + 60, repeat_seconds=1))
+        rig.wait(2.5)
+        rig.receive("n1", LogPage(number, (), 1))
+        copies.append(len(rig.sent()))
+    assert copies == [3, 1]
+
+
+def test_a_session_waits_beyond_its_backoff_for_a_leader_that_was_that_slow():
+    rig = located()
+    rig.open()
+    rig.wait(4)
+    rig.answer(1)
+    rig.lead()
+    rig.submit(2)
+    assert rig.seconds_to_search() > 4
