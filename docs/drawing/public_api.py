@@ -61,7 +61,8 @@ API_PAGES = (
         "redpaxos_cluster redpaxos_nodes redpaxos_network redpaxos_actor_errors "
         "redpaxos_transport redpaxos_machines redpaxos_settings simulate",
     ),
-    Page("redpaxos.testing", "Test clusters", "LocalCluster LocalNetwork", shows_docstring=False),
+    Page("redpaxos.testing", "Test clusters", "LocalCluster LocalNetwork make_entry", shows_docstring=False),
+    Page("redpaxos.testing.contract", "Tests of a transport", "TransportContract", shows_docstring=False),
     Page("redpaxos.simulation", "Simulation", "Simulate TrialError", shows_docstring=False),
     Page(
         "redpaxos.actors",

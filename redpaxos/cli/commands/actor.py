@@ -78,6 +78,10 @@ def run(
     Prints one line when the actor is up, and logs to standard error. At shutdown, a leader transfers leadership, and
     then every Pykka actor of the process stops. Exits with 1 if the actor fails or stops without a signal, and with 2
     if the class cannot be imported or constructed.
+
+    The actor opens its directory after the constructor, so a class that cannot be constructed leaves nothing on disk.
+    Its subscriptions begin only then, so do not wait for them in the constructor. A call that needs an answer, such as
+    `append()` or `report()`, opens the directory earlier.
     """
     from redpaxos.cli.actor_process.process import ActorProcess
 

@@ -73,9 +73,8 @@ def place_the_order_of_the_readme(request):
 
 def actors_of_the_manual():
     """Return the KIND of each actor that the manual's commands start."""
-    commands = "".join(block.text for block in blocks("docs/actors.md"))
-    found = re.findall(r"(?:for name in (.*); do )?redpaxos actor run (\S+) (\S+)", commands)
-    return {name: role for names, role, only in found for name in (names or only).split()}
+    commands = "".join(block.text for block in blocks("README.md"))
+    return {name: role for role, name in re.findall(r"redpaxos actor run (\S+) (\S+)", commands)}
 
 
 def test_the_services_own_tests_pass(folder):
@@ -97,8 +96,9 @@ def test_one_command_runs_the_service_on_an_embedded_cluster(folder):
 def test_the_service_runs_on_six_actor_processes(folder, redis_server):
     variables = {"REDPAXOS_CLUSTER": "order-service", "REDPAXOS_REDIS": redis_server.url, "REDPAXOS_TIMEOUT": "120"}
     roles = actors_of_the_manual()
-    assert len(roles) == 7  # The last one is the manual's subclass.
-    (shop,) = [block.text for block in blocks("docs/actors.md") if "class Orders" in block.text]
+    assert len(roles) == 6
+    roles["l2"] = "shop:Orders"
+    (shop,) = [block.text for block in blocks("docs/tutorial.md") if "class Orders" in block.text]
     (folder / "shop.py").write_text(shop)
     command = ("-m", "redpaxos", "actor", "run", "--members", "a1,a2,a3")
     with ExitStack() as stack, redpaxos.connect(env=variables) as client:
@@ -118,7 +118,7 @@ def test_the_service_runs_on_six_actor_processes(folder, redis_server):
             eventually(lambda: request("/orders/8/events", PLACED, "first") == {"version": 1}, SECONDS)
             eventually(lambda: request("/orders") == [ORDER | {"id": "8"}], SECONDS)
         assert not client.consumer("orders").status().workers
-        client.propose("soup")
+        client.propose({"item": "soup"})
         eventually(lambda: "cooking soup" in (folder / "l2.log").read_text(), SECONDS)
         for name, process in actors.items():
             process.terminate()

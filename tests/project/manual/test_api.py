@@ -30,7 +30,8 @@ METHODS = {
     for name, method in inspect.getmembers(
         kind, lambda method: inspect.isfunction(method) or isinstance(method, property)
     )
-    if name[0] != "_" and getattr(method, "fget", method).__module__.startswith("redpaxos")
+    # The contract's tests are described by their names, and only pytest calls them.
+    if not name.startswith(("_", "test_")) and getattr(method, "fget", method).__module__.startswith("redpaxos")
 }
 EVERYTHING = {module.__name__: module for module in REFERENCE} | NAMES | METHODS
 # Inherited methods and those of asyncio repeat a docstring.
