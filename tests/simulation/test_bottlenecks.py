@@ -90,6 +90,25 @@ def test_a_copy_that_pauses_for_too_long_fails():
     assert "slow has learned nothing for" in run(plan=replace(plan, faults=(*plan.faults, outage))).report()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("kind", KINDS)
+def test_the_work_is_done_within_its_budget(kind):
+    simulation = Simulation(first_plan(kind))
+    result = simulation.run()
+    assert result.violation is None, result.report()
+    assert simulation.budget_checker.is_done
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [38, 41], ids=["link", "actor"])
+def test_a_round_trip_longer_than_the_election_timeout_does_not_stop_the_cluster(seed):
+    plan = draw_bottleneck(seed)
+    budget = replace(plan.budget, limit_seconds=3 * plan.budget.ideal_seconds, limit_bytes=3 * plan.budget.ideal_bytes)
+    simulation = Simulation(replace(plan, budget=budget, chaos_seconds=100.0))
+    assert simulation.run().violation is None
+    assert simulation.budget_checker.is_done
+
+
 @pytest.mark.prove
 def test_the_ideal_bytes_are_those_of_a_run_without_a_bottleneck():
     for plan in map(first_plan, KINDS):

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from redpaxos.simulation.runs.simulation import Result, run
 from tests.recipes.simulation import run as run_recipe
+from tests.simulation.bottlenecks import run_bottleneck
 from tests.simulation.classes.running import run as run_classes
 from tests.simulation.directed import backups, clocks, consumers, erasures, producers, restores
 from tests.simulation.erasures.running import run as run_erasures
@@ -105,6 +106,7 @@ MODELS = _by_name(
 FEATURES = {
     **DIRECTED,
     **MODELS,
+    "bottlenecks": Feature(run_bottleneck, ("paxos.retry",)),
     "clocks": Feature(
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)
     ),

@@ -23,8 +23,8 @@ EQUIVALENT = (
     Mutant(
         "a learner asks where it is stuck and misses nothing",
         "CatchingUpLearner._expired",
-        "is_stuck = is_behind",
-        "is_stuck = self.next_slot <= self.known_end",
+        "if is_behind",
+        "if self.next_slot <= self.known_end",
         "nothing: the timer runs only while something is missing, and what is known to be chosen never becomes less",
         "",
     ),

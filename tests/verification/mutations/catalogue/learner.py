@@ -112,15 +112,15 @@ MUTANTS = (
     Mutant(
         "a learner never asks for what it missed",
         "CatchingUpLearner._expired",
-        "if is_stuck",
+        "if is_behind and self.next_slot == self._waiting_at",
         "if False",
         "progress: a lost message is asked for again",
         CATCH_UP + "test_a_stuck_learner_asks_the_nodes_ahead_in_turn_and_then_the_acceptors",
     ),
     Mutant(
         "a learner asks the same node for ever",
-        "CatchingUpLearner._ask_next",
-        "self._asked_count += 1",
+        "PageSources.take_next",
+        "self._asked_in_round.add(target)",
         "pass",
         "progress: one that is gone costs one wait",
         CATCH_UP + "test_a_stuck_learner_asks_the_nodes_ahead_in_turn_and_then_the_acceptors",

@@ -156,7 +156,7 @@ MUTANTS = (
     Mutant(
         "a client never asks again",
         "Commands._keep_trying",
-        "loop.now + attempt_seconds",
+        "now + attempt_seconds",
         "math.inf",
         "progress: a lost message is sent again",
         ATTEMPTS + "test_attempt_numbers_are_unique_and_timeouts_grow_to_a_limit",
@@ -164,7 +164,7 @@ MUTANTS = (
     Mutant(
         "a client that is sent back and forth asks without a pause",
         "Commands._keep_trying",
-        "min(2 * pause, _MAX_PAUSE_SECONDS) if pause else _FIRST_PAUSE_SECONDS",
+        "backoff(pause, _MAX_PAUSE_SECONDS) if pause else _FIRST_PAUSE_SECONDS",
         "0.0",
         "progress: messages do not breed messages",
         ATTEMPTS + "test_a_request_that_is_redirected_again_and_again_pauses_longer",

@@ -1,0 +1,26 @@
+"""Mutants for the timeouts of retries."""
+
+from tests.verification.mutations.mutant import Mutant
+
+_WITHIN_BUDGET = "tests/simulation/test_bottlenecks.py::test_the_work_is_done_within_its_budget"
+
+MUTANTS = (
+    Mutant(
+        "retries have fixed intervals",
+        "RetryTimeout.sent",
+        "max(backoff_seconds, self.latency.timeout(now))",
+        "self._first_seconds",
+        "retries do not fill a slow link with copies",
+        f"{_WITHIN_BUDGET}[distant_acceptors]",
+        "traffic",
+    ),
+    Mutant(
+        "retries learn nothing from late answers",
+        "Latency.timeout",
+        "now < self.expires_at",
+        "False",
+        "only the first requests over a slow link are sent twice",
+        f"{_WITHIN_BUDGET}[appending_client]",
+        "traffic",
+    ),
+)
