@@ -4,7 +4,7 @@
 #   docker compose -f docker/actors.yaml exec redis redis-cli PUBLISH redpaxos:actors:propose '{"value": "blue"}'
 #   docker compose -f docker/actors.yaml exec l1 redpaxos log show --node l1
 #
-# Each plain actor takes its image, volume, health check and hardening from roles.yaml. docs/deployment.md shows how to
+# Each plain actor takes its image, volume, health check and hardening from roles.yaml. docs/compose.md shows how to
 # run your own subclass, and how to replace a lost volume.
 name: redpaxos-actors
 

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from redpaxos.actors.interception import Interceptor
 from redpaxos.actors.link import Link
+from redpaxos.actors.local_reads import LocalReads
 from redpaxos.actors.messages import receipt_of
 from redpaxos.event_loop.cycles.acceptor import AcceptorCycle
 from redpaxos.event_loop.incoming.mailbox import LocalDelivery
@@ -42,7 +43,7 @@ DIFFERENT = [
 def interceptor():
     diverts_log = threading.Event()
     diverts_log.set()
-    return Interceptor("n1", "acceptor", Link("n1", ()), diverts_log, may_rejoin=False)
+    return Interceptor("n1", "acceptor", Link("n1", (), LocalReads("test", "n1")), diverts_log, may_rejoin=False)
 
 
 def new_stage(interceptor):
