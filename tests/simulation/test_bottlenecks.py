@@ -63,6 +63,11 @@ def test_a_slow_receiver_handles_its_slow_messages_one_at_a_time(slow_kinds, exp
     assert arrivals(receiver, [(SLOW, "in")], [("a", "in", 1), ("b", "in", 900)]) == expected
 
 
+def test_a_copy_takes_no_time_only_while_another_waits_in_the_inbox():
+    receiver = Bottleneck(BottleneckPlan(SLOW, message_seconds=2.0))
+    assert [receiver.download(at, "a", b"same", 4) for at in (0.0, 0.5, 1.0)] == [2.0, 4.0, 4.0]
+
+
 def test_a_saved_plan_keeps_its_bottlenecks_and_its_budget():
     plan = first_plan(bottlenecks.slow_leader)
     assert msgspec.json.decode(msgspec.json.encode(plan), type=Plan) == plan
@@ -100,11 +105,12 @@ def test_the_work_is_done_within_its_budget(kind):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [38, 41], ids=["link", "actor"])
-def test_a_round_trip_longer_than_the_election_timeout_does_not_stop_the_cluster(seed):
-    plan = draw_bottleneck(seed)
-    budget = replace(plan.budget, limit_seconds=3 * plan.budget.ideal_seconds, limit_bytes=3 * plan.budget.ideal_bytes)
-    simulation = Simulation(replace(plan, budget=budget, chaos_seconds=100.0))
+def test_values_that_delay_heartbeats_beyond_the_election_timeout_do_not_stop_the_cluster():
+    plan = first_plan(bottlenecks.distant_acceptors)
+    # Each of the 12 values takes a second, and is sent twice.
+    links = tuple(replace(link, bytes_per_second=500_000) for link in plan.bottlenecks)
+    budget = replace(plan.budget, ideal_seconds=12.0, limit_seconds=36.0, limit_bytes=3 * plan.budget.ideal_bytes)
+    simulation = Simulation(replace(plan, bottlenecks=links, budget=budget, chaos_seconds=40.0))
     assert simulation.run().violation is None
     assert simulation.budget_checker.is_done
 

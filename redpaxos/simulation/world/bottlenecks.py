@@ -6,7 +6,10 @@ waits behind a page. The queues are unbounded, survive a restart, and use no ran
 
 from collections import Counter
 
+from msgspec.structs import replace
+
 from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.paxos.messages.wire import Accept
 from redpaxos.simulation.scenarios.plan import BottleneckPlan
 from redpaxos.simulation.world.trace import kind_of
 
@@ -35,6 +38,8 @@ class Bottleneck:
         self._plan = plan
         self._link = {"in": _Queue(), "out": _Queue()}
         self._inbox = _Queue()
+        # By sender, group and message.
+        self._handled_at: dict[tuple[str, str, object], float] = {}
 
     def upload(self, at: float, kind: str, size_bytes: int) -> float:
         """Queue an outgoing frame, and return when it reaches the server."""
@@ -44,9 +49,12 @@ class Bottleneck:
         """Queue an incoming frame, and return when the process has handled it."""
         self.source_bytes[source] += size_bytes
         arrived = self._cross("in", at, kind_of(traced), size_bytes)
-        seconds = self._plan.message_seconds * self._slow_count(traced)
         # The server echoes a process's own broadcasts, which need no handling.
-        return self._inbox.add(arrived, seconds) if seconds and source != self._plan.name else arrived
+        if not self._plan.message_seconds or source == self._plan.name:
+            return arrived
+        if not isinstance(traced, Envelope):
+            return self._handle(arrived, source, "", traced)
+        return max((self._handle(arrived, source, one.group, one.message) for one in traced.messages), default=arrived)
 
     def reset_counts(self) -> None:
         """Begin a new measurement."""
@@ -60,8 +68,13 @@ class Bottleneck:
         rate = self._plan.bytes_per_second
         return self._link[direction].add(at, size_bytes / rate if rate else 0.0) + self._plan.delay_seconds
 
-    def _slow_count(self, traced: object) -> int:
-        """Return how many messages of a frame take time."""
-        messages = [each.message for each in traced.messages] if isinstance(traced, Envelope) else [traced]
-        slow_kinds = self._plan.slow_kinds
-        return sum(not slow_kinds or type(message).__name__ in slow_kinds for message in messages)
+    def _handle(self, at: float, source: str, group: str, message: object) -> float:
+        """Return when a message has been handled. As in an actor's inbox, a copy of a waiting one takes no time."""
+        plan = self._plan
+        if plan.slow_kinds and type(message).__name__ not in plan.slow_kinds:
+            return at
+        key = (source, group, replace(message, chosen_through=0) if isinstance(message, Accept) else message)
+        is_waiting = self._handled_at.get(key, 0.0) - plan.message_seconds > at
+        if not is_waiting:
+            self._handled_at[key] = self._inbox.add(at, plan.message_seconds)
+        return self._handled_at[key]

@@ -210,9 +210,11 @@ def reading_client(scenario: _Scenario) -> Plan:
 
 def distant_acceptors(scenario: _Scenario) -> Plan:
     """Append large values while every acceptor has a slow link."""
-    writer = _writer("writer", value_bytes=500_000, at=_START_SECONDS)
+    # Heartbeats wait behind a value. Behind a much larger one the leader resigns, and the value is sent again.
+    value_bytes = round(0.4 * scenario.rate)
+    writer = _writer("writer", value_bytes=value_bytes, at=_START_SECONDS)
     plan = replace(scenario.cluster(has_separate_roles=True), clients=(writer,))
-    budget = _budget("a1", _LOG_BYTES / scenario.rate, _LOG_BYTES, 500_000)
+    budget = _budget("a1", _LOG_BYTES / scenario.rate, _LOG_BYTES, value_bytes)
     return _limited(plan, budget, *(replace(scenario.link, name=name) for name in _ACCEPTORS))
 
 

@@ -23,4 +23,13 @@ MUTANTS = (
         f"{_WITHIN_BUDGET}[appending_client]",
         "traffic",
     ),
+    Mutant(
+        "a learner asks again while a page holds up the heartbeats",
+        "CatchingUpLearner._expired",
+        "if self._is_page_in_transit()",
+        "if False",
+        "a learner does not flood its own link",
+        f"{_WITHIN_BUDGET}[large_values]",
+        "traffic",
+    ),
 )
