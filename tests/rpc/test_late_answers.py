@@ -69,3 +69,14 @@ def test_a_session_waits_beyond_its_backoff_for_a_leader_that_was_that_slow():
     rig.lead()
     rig.submit(2)
     assert rig.seconds_to_search() > 4
+
+
+def test_an_answer_that_names_the_first_attempt_is_late_even_if_it_closely_follows_a_retry():
+    rig = Rig()
+    rig.names("n1", "n1")
+    rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
+    ((_, first),) = rig.sent()
+    assert submits_during(rig, 3, "n1") == ["n1"]
+    rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", (first.attempt,)))
+    rig.start(rig.engine.carry_out(LOG, "s", Command("s", b"1"), 60.0))
+    assert submits_during(rig, 5, "n1") == ["n1"]
