@@ -81,6 +81,8 @@ class NodeContext(Struct, frozen=True):
     leader_limits: dict[int, float] = {}
     # How long a phase of a decree takes. A decree's own roles are too short-lived to learn that.
     decree_latency: Latency = field(default_factory=Latency)
+    # Returns the size of the largest JSON message that the transport carries, or 0. A reconnect may change it.
+    payload_limit: Callable[[], int] | None = None
 
     @property
     def first_number(self) -> int:

@@ -8,6 +8,7 @@ one. The full interface is the protocol `Transport` in base.py, which documents 
     base           the interface, its errors and its counters
     open           opens a transport from URLs and redis-py clients
     custom         validates a user's three-method transport, and adapts it to the full interface
+    pieces         splits frames that exceed a broker's limit, and joins them
     credentials    rotating credentials from a file, a command or a provider
     passwords      decodes UTF-16 passwords, and warns about surrounding whitespace
     paths          chooses which of several servers carry a payload
@@ -16,5 +17,6 @@ one. The full interface is the protocol `Transport` in base.py, which documents 
     shared         shares one transport among several users
     memory         an in-process transport
     channel_names  converts channel names to and from bytes
+    plugins/       the transports that other URL schemes select
     redis/         transports over Redis or Valkey
 """

@@ -10,7 +10,7 @@ TransportError                possibly published, unless it is one of these:
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from threading import Thread
-from typing import Protocol, runtime_checkable
+from typing import Any, Protocol, runtime_checkable
 
 MAX_PAYLOAD_BYTES = 16 * 1024 * 1024
 OPEN_FILES_ADVICE = "this process has too many open files, so raise its limit, ulimit -n"
@@ -132,6 +132,24 @@ class ServerTransport(Transport, Protocol):
     def stats(self) -> TransportStats:
         """Return a snapshot of the servers and counters."""
         ...
+
+
+def stats_of(transport: Transport) -> TransportStats | None:
+    """Return the stats of a transport that a URL or a Redis client has opened, or None for any other."""
+    stats = _built_in_method(transport, "stats")
+    return stats() if stats else None
+
+
+def limit_of(transport: Transport) -> int:
+    """Return the `max_payload_bytes` that a custom transport currently declares, or 0."""
+    declared_limit = _built_in_method(transport, "declared_limit")
+    return declared_limit() if declared_limit else 0
+
+
+def _built_in_method(transport: Transport, name: str) -> Any:
+    """Return a method that this package has defined, or None. In a user's class, the name may mean anything."""
+    method = getattr(transport, name, None)
+    return method if str(getattr(method, "__module__", "")).startswith("redpaxos.transport.") else None
 
 
 class Guest(Protocol):

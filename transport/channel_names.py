@@ -10,6 +10,8 @@ from operator import methodcaller
 
 HEARTBEAT_PREFIX = "redpaxos:heartbeat:"
 """The prefix of the transports' heartbeat channels. Subscribers never receive these, even with a matching prefix."""
+ECHO_PREFIX = "redpaxos:echo:"
+"""The same for plug-ins. It differs, so that a plug-in can be built on a transport that hides its own heartbeats."""
 
 _GLOB_CHARACTERS = re.compile(r"([\[\]?*\\])")
 
@@ -17,6 +19,11 @@ _GLOB_CHARACTERS = re.compile(r"([\[\]?*\\])")
 def is_prefix(name: str) -> bool:
     """Return whether the name matches all channels with a prefix."""
     return name.endswith("*")
+
+
+def matches(name: str, channel: str) -> bool:
+    """Return whether a subscription to `name` includes this channel."""
+    return channel == name or (name.endswith("*") and channel.startswith(name[:-1]))
 
 
 encode_name: Callable[[str], bytes] = methodcaller("encode", "utf-8", "surrogateescape")

@@ -17,7 +17,8 @@ from typing import Protocol, TypeAlias, cast
 
 from redpaxos.support.signatures import signature_of
 from redpaxos.transport.base import Deliver, Transport, TransportClosedError, TransportError, TransportUrlError
-from redpaxos.transport.channel_names import decode_name, is_prefix
+from redpaxos.transport.channel_names import decode_name, matches
+from redpaxos.transport.pieces import Joiner, SizeCheck, limit_faults, split
 
 _log = logging.getLogger(__name__)
 # Holds each thread's deferred deliveries; see _delivering_afterwards().
@@ -37,8 +38,11 @@ class PubSub(Protocol):
 
     A channel name has about 30 characters, plus the names of the cluster and of two nodes or clients, or a reply name.
 
-    redpaxos filters deliveries by channel, serialises calls and wraps errors. It does none of this if the transport has
-    a `publish_together` method. Such a transport must implement the whole interface in transport/base.py itself.
+    If the broker limits the size of a payload, set `max_payload_bytes`, at least 1024, in the class or its constructor.
+
+    redpaxos filters deliveries by channel, serialises calls, splits larger frames and wraps errors. It does none of
+    this if it is passed a transport with a `publish_together` method. Such a transport must implement the whole
+    interface in transport/base.py itself.
 
     docs/transports.md has an example, and the tests that it should pass.
     """
@@ -73,7 +77,7 @@ def completed(transport: PubSub) -> Transport:
 
     Raises IncompleteTransportError.
     """
-    if faults := list(_faults(transport)):
+    if faults := [*method_faults(transport), *limit_faults(_declared_limit(transport))]:
         raise IncompleteTransportError(f"{type(transport).__name__} is not a transport: {'; '.join(faults)}")
     return cast(Transport, transport) if hasattr(transport, "publish_together") else _Completed(transport)
 
@@ -85,7 +89,7 @@ def open_own(given: OwnTransport) -> Transport:
     """
     if not callable(given):
         return completed(given)
-    if not _takes(given, ()):
+    if not takes(given, ()):
         name = getattr(given, "__name__", type(given).__name__)
         raise IncompleteTransportError(
             f"{name} needs arguments to open a transport: pass a function without any, as lambda: {name}(…)"
@@ -93,20 +97,28 @@ def open_own(given: OwnTransport) -> Transport:
     return completed(given())
 
 
-def _faults(transport: object) -> Iterator[str]:
-    """Yield what is wrong with each of the three methods."""
+def _declared_limit(transport: object) -> int | None:
+    """Return `max_payload_bytes`, unless a transport for a release before 0.12 evidently has its own use for it."""
+    limit = getattr(transport, "max_payload_bytes", None)
+    is_limit = isinstance(limit, int) and limit > 0
+    return limit if is_limit and not hasattr(transport, "publish_together") else None
+
+
+def method_faults(transport: object, *, is_unbound: bool = False) -> Iterator[str]:
+    """Yield what is wrong with each of the three methods. With `is_unbound`, `transport` is their class."""
     for name, parameters in _PARAMETERS.items():
         method = getattr(transport, name, None)
         wanted = f"{name}({', '.join(parameters)})"
+        needs_self = is_unbound and inspect.isfunction(inspect.getattr_static(transport, name, None))
         if not callable(method):
             yield f"it lacks {wanted}"
         elif inspect.iscoroutinefunction(method):
             yield f"its {name} must not be async"
-        elif not _takes(method, parameters):
+        elif not takes(method, ("self", *parameters) if needs_self else parameters):
             yield f"its {name} cannot be called as {wanted}"
 
 
-def _takes(function: Callable[..., object], arguments: tuple[str, ...]) -> bool:
+def takes(function: Callable[..., object], arguments: tuple[str, ...]) -> bool:
     """Return whether the function can be called with this many arguments."""
     try:
         with suppress(ValueError):  # A function in C may have no signature.
@@ -121,6 +133,9 @@ class _Completed:
 
     def __init__(self, transport: PubSub) -> None:
         self._transport = transport
+        self._limit_bytes = _declared_limit(transport) or 0
+        self._sizes = SizeCheck()
+        self._joiner = Joiner()
         # Two locks, because a subscribe() may wait for the thread that delivers.
         self._calling = threading.RLock()
         self._delivering = threading.RLock()
@@ -130,11 +145,18 @@ class _Completed:
 
     def subscribe(self, channel: str, deliver: Deliver) -> None:
         with self._call("subscribe"):
-            self._transport.subscribe(channel, partial(self._receive, channel, deliver))
+            self._transport.subscribe(channel, partial(self._receive, channel, self._joiner.joining(deliver)))
 
     def publish(self, channel: str, payload: bytes) -> None:
+        if self._limit_bytes and (error := self._sizes.rejection(channel, payload, self._limit_bytes)):
+            raise error
         with self._call("publish"):
-            self._transport.publish(channel, payload)
+            for piece in split(payload, self._limit_bytes):
+                self._transport.publish(channel, piece)
+
+    def declared_limit(self) -> int:
+        """Return the PubSub's `max_payload_bytes`, or 0."""
+        return self._limit_bytes
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
         """Publish each payload, even after a failure, and then raise the last error."""
@@ -180,8 +202,7 @@ class _Completed:
     def _receive(self, name: str, deliver: Deliver, channel: str | bytes, payload: bytes) -> None:
         """Deliver what the PubSub has received for the subscription `name`, unless it belongs to another channel."""
         channel = channel if isinstance(channel, str) else decode_name(channel)
-        has_prefix = is_prefix(name) and channel.startswith(name[:-1])
-        if channel != name and not has_prefix:
+        if not matches(name, channel):
             return
         # Deliver immediately, unless this thread is inside a PubSub call or another delivery; then deliver afterwards.
         with _delivering_afterwards() as due:

@@ -3,15 +3,20 @@
 import os
 from collections.abc import Sequence
 from datetime import timedelta
+from importlib import import_module
 from typing import TYPE_CHECKING, TypeAlias
 
 from redpaxos.support.durations import to_seconds
 from redpaxos.transport.base import ServerTransport
 from redpaxos.transport.credentials import WithLogin
+from redpaxos.transport.plugins.loading import Plugin, find_plugin
+from redpaxos.transport.plugins.supervised import PluginTransport
 
 if TYPE_CHECKING:
     from redis import Redis, RedisCluster
     from valkey import Valkey, ValkeyCluster
+
+    from redpaxos.transport.redis.address import Address
 
 Server: TypeAlias = "str | Redis | RedisCluster | Valkey | ValkeyCluster"
 Servers: TypeAlias = "Server | Sequence[Server] | WithLogin"
@@ -23,14 +28,30 @@ def open_transport(servers: Servers, *, wait_seconds: float | timedelta = 0.0) -
 
         transport = open_transport("redis://localhost:6379")
 
+    A URL with another scheme, `NAME://`, opens `redpaxos_NAME.Transport(url)`; see docs/transports.md.
+
     It waits up to two seconds for a pending connection, or `wait_seconds` if that is longer.
     Raises TransportUrlError, with a one-line message, if a URL or a client cannot be used.
     """
+    fill_standard_descriptors()
+    if plugin := find_plugin(servers):
+        return PluginTransport(plugin, to_seconds(wait_seconds))
     # Import redis-py lazily, because that takes a quarter of a second.
     from redpaxos.transport.redis.threaded import open_servers
 
-    fill_standard_descriptors()
     return open_servers(servers, to_seconds(wait_seconds))
+
+
+def find_servers(servers: Servers) -> "Sequence[Address | Plugin]":
+    """Validate these servers without connecting, and import their transport. Raises TransportUrlError."""
+    # A node's threads would import these later. A worker that is forked during an import never gets the module.
+    import_module("encodings.idna")  # Sockets encode each host name with it.
+    if plugin := find_plugin(servers):
+        return [plugin]
+    from redpaxos.transport.redis.urls import find_addresses
+
+    import_module("redpaxos.transport.redis.threaded")
+    return find_addresses(servers)
 
 
 def fill_standard_descriptors() -> None:

@@ -57,7 +57,7 @@ class _Endpoint:
         self.callbacks: dict[str, tuple[Deliver, ...]] = {}
         self._shared = shared
         # The methods that server transports provide beyond the interface.
-        for name in ("polled", "stats"):
+        for name in ("polled", "stats", "declared_limit"):
             if hasattr(shared.transport, name):
                 setattr(self, name, getattr(shared.transport, name))
 

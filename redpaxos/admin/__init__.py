@@ -12,6 +12,8 @@ usage       the number of keys and bytes under each prefix
 distance    each node's round-trip time to Redis, and advice on which node should lead
 overview    tables of nodes, leaders and locks, for the status page and for `status`
 doctor      tests a Redis server the way a node would use it
+broker      tests the broker of a custom transport
+findings    the results of those tests
 bug_report  versions, settings and status without secrets, for a bug report
 members/    adds, removes or replaces a member
 backup/     writes and restores backups

@@ -17,6 +17,7 @@ from redpaxos.admin.members.waiting import waiting_warnings
 from redpaxos.admin.report import RawReport
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.credentials import WithLogin
+from redpaxos.transport.plugins.loading import Plugin
 from redpaxos.transport.redis.address import Address
 from redpaxos.version import __version__
 
@@ -63,12 +64,12 @@ def changed_settings(settings: Settings) -> dict[str, Any]:
     return {name: value for name, value in settings.as_dict().items() if value != getattr(defaults, name)}
 
 
-def server_findings(address: Address, cluster: str, servers: object) -> dict[str, str]:
+def server_findings(address: Address | Plugin, cluster: str, servers: object) -> dict[str, str]:
     """Return the `doctor` findings for one of the `servers`, including its version if it is usable."""
     findings = list(examine(address, cluster, node=""))
     texts = {each.check: f"{each.verdict}: {redact_credentials_command(each.text, servers)}" for each in findings}
     has_answered = "commands" in texts
-    if has_answered:
+    if has_answered and isinstance(address, Address):
         return {"version": server_version(address), **texts}
     return texts
 

@@ -6,7 +6,7 @@ A write crosses the leader's link to Redis four times, and a follower's only twi
 import math
 
 from redpaxos.admin.health import Health
-from redpaxos.admin.report import Report, Server
+from redpaxos.admin.report import Report, Server, server_noun
 
 # A follower counts as much closer if the leader's round trip is longer by both this factor and this margin.
 _NEARER_FACTOR = 2.0
@@ -20,7 +20,7 @@ def round_trip_lines(reports: list[Report]) -> list[str]:
     for report in reports:
         for server in report.servers:
             if server.round_trip_seconds is not None:
-                name = server.address if has_several else "Redis"
+                name = server.address if has_several else server_noun(report)
                 cells.setdefault(name, []).append(f"{report.node} {_milliseconds(server.round_trip_seconds)}")
     return [f"round trip to {name}: {', '.join(nodes)}" for name, nodes in cells.items()]
 
@@ -41,7 +41,7 @@ def priority_advice(health: Health) -> str:
     if far < near * _NEARER_FACTOR or far < near + _NEARER_SECONDS:
         return ""
     times = f"{_milliseconds(near)} against {_milliseconds(far)}"
-    finding = f"{nearest.node} is closer to Redis than the leader {leader.node} ({times})"
+    finding = f"{nearest.node} is closer to {server_noun(leader)} than the leader {leader.node} ({times})"
     return f"{finding}: give {nearest.node} the highest --priority"
 
 

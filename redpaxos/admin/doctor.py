@@ -11,10 +11,12 @@ import statistics
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, suppress
-from typing import Any, Literal, NamedTuple
+from typing import Any
 
 import redis
 
+from redpaxos.admin.broker import examine_broker
+from redpaxos.admin.findings import Finding, judge_round_trip
 from redpaxos.admin.report import Report
 from redpaxos.admin.settings import SAME_SETTINGS_ADVICE, differences
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
@@ -22,15 +24,15 @@ from redpaxos.paxos.effects import BROADCAST_TARGETS
 from redpaxos.paxos.published.channels import PROPOSE, reply_channel
 from redpaxos.transport.base import MAX_PAYLOAD_BYTES, TransportDownError
 from redpaxos.transport.channel_names import HEARTBEAT_PREFIX, glob_pattern
+from redpaxos.transport.plugins.loading import Plugin
 from redpaxos.transport.redis.address import Address
 from redpaxos.transport.redis.finders import make_finder
 from redpaxos.transport.redis.login import ask, close, connect, explain_failure, explain_reply, is_full, lacks_patterns
 
 # The reported round trip is the median of this many samples.
 _TRIP_COUNT = 5
-# A longer round trip gets a warning.
-_FAR_SECONDS = 0.1
 _CONNECTION_COUNT = 12  # For three nodes.
+_ACTOR_CONNECTION_COUNT = 30  # For three acceptors, two proposers and a learner.
 # A server that uses more than this share of its memory limit gets a warning.
 _FULL_SHARE = 0.9
 _MIB = 1024 * 1024
@@ -48,16 +50,11 @@ _ADVICE = {
 _NOT_REPORTED = "not reported by the server"
 
 
-class Finding(NamedTuple):
-    """The result of one check. With "failed", a node would not work. With "warning", a node would still work."""
-
-    check: str
-    verdict: Literal["ok", "warning", "failed", "unknown"]
-    text: str
-
-
-def examine(address: Address, cluster: str, node: str) -> Iterator[Finding]:
+def examine(address: Address | Plugin, cluster: str, node: str) -> Iterator[Finding]:
     """Yield the findings about a server. `cluster` and `node` name the channels to try; either may be empty."""
+    if isinstance(address, Plugin):
+        yield from examine_broker(address, cluster, node)
+        return
     finder = make_finder(address)
     try:
         server = finder.find()
@@ -214,12 +211,7 @@ def _round_trip(server: Address) -> Finding:
                 text = f"published messages do not arrive ({explain_failure(error, listener)}); {advice}"
                 return Finding("round trip", "failed", text)
             times.append(time.monotonic() - sent_at)
-    seconds = statistics.median(times)
-    text = f"{seconds * 1000:.1f} ms"
-    if seconds > _FAR_SECONDS:
-        advice = "raise election_timeout_seconds, or run the nodes closer to the server"
-        return Finding("round trip", "warning", f"{text}; {advice}")
-    return Finding("round trip", "ok", text)
+    return judge_round_trip(statistics.median(times))
 
 
 def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> Finding:
@@ -312,14 +304,15 @@ def _role(facts: dict[str, str]) -> Finding:
 
 
 def _connections(facts: dict[str, str]) -> Finding:
-    """Check that the server has enough free connections for three nodes and a client."""
+    """Check that the server has enough free connections for six actors or three nodes, and a client."""
     limit = _number(facts, "maxclients")
     used = _number(facts, "connected_clients")
-    need = f"three nodes need {_CONNECTION_COUNT}, and each client 2"
+    actors = f"six actors need {_ACTOR_CONNECTION_COUNT} (4 per acceptor, 6 per proposer or learner)"
+    need = f"{actors}, three nodes need {_CONNECTION_COUNT}, and each client 2"
     if limit is None or used is None:
         return Finding("connections", "unknown", f"{_NOT_REPORTED}; {need}")
     free = limit - used + 1  # This check uses one connection itself.
-    if free < _CONNECTION_COUNT + 2:  # Three nodes and one client.
+    if free < _ACTOR_CONNECTION_COUNT + 2:  # With one client.
         return Finding("connections", "warning", f"{free} of {limit} are free, but {need}; raise maxclients")
     return Finding("connections", "ok", f"{free} of {limit} are free; {need}")
 

@@ -14,7 +14,7 @@ from msgspec import to_builtins
 from redpaxos.admin.health import Health, without_superseded
 from redpaxos.admin.members.waiting import waiting_stores, waiting_warnings
 from redpaxos.admin.replicas import copies_line, replica_warnings
-from redpaxos.admin.report import Report, Syncs
+from redpaxos.admin.report import Report, Syncs, uses_broker
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError
 from redpaxos.locks import Claim, locks_of
@@ -247,7 +247,8 @@ def _table(title: str, note: str, columns: tuple[str, ...], rows: list[list[str]
 
 def _node_table(health: Health, names: list[str]) -> Table:
     rows = [node_row(health, name, _NODE_COLUMNS, grouping=",") for name in names]
-    return _table("Nodes", _NODE_NOTE, _NODE_COLUMNS, rows)
+    columns = (*_NODE_COLUMNS[:-1], "broker") if uses_broker(*health.reports) else _NODE_COLUMNS
+    return _table("Nodes", _NODE_NOTE, columns, rows)
 
 
 def log_table(reports: list[Report]) -> Table:
@@ -317,7 +318,8 @@ def _unreachable(reports: list[Report]) -> Iterator[str]:
     """Yield a warning for each Redis server that some node cannot reach."""
     missed = [(server.address, report.node) for report in reports for server in report.servers if server.problem]
     for address in sorted({address for address, _ in missed}):
-        yield f"Redis {address} is unreachable for {', '.join(name for other, name in missed if other == address)}"
+        server = "the broker" if uses_broker(*reports) else "Redis"
+        yield f"{server} {address} is unreachable for {', '.join(name for other, name in missed if other == address)}"
 
 
 def _duration(seconds: float) -> str:

@@ -17,6 +17,7 @@ from click.core import ParameterSource
 
 from redpaxos.errors import NotDoneError
 from redpaxos.support.durations import DefaultTimeout
+from redpaxos.support.schemes import names_broker
 from redpaxos.support.text import DURATION_EXAMPLES, parse_duration, trimmed
 
 if TYPE_CHECKING:
@@ -115,7 +116,8 @@ class Cluster(NamedTuple):
         # Advice follows a semicolon, and an authentication error needs none.
         if "; " in problem or ": the credentials " in problem:
             return problem
-        advice = "check that Redis is running at that address (--redis)"
+        server = "the broker" if names_broker(" ".join(self.redis)) else "Redis"
+        advice = f"check that {server} is running at that address (--redis)"
         if not problem.endswith("not connected yet"):
             return f"{problem}; {advice}"
         if self.credentials_command:
@@ -313,7 +315,8 @@ def with_cluster(command: Command) -> Command:
         default=[_DEFAULT_REDIS],
         metavar="URL",
         help="URL of a Redis or Valkey server: redis://, valkey://, unix://, rediss:// for TLS (add ?ssl_ca_certs=FILE"
-        " for a private CA), or sentinel://HOST:PORT,HOST:PORT/SERVICE. Repeat for redundant servers.",
+        " for a private CA), or sentinel://HOST:PORT,HOST:PORT/SERVICE. Repeat for redundant servers."
+        " Any other NAME:// opens the custom transport in the module redpaxos_NAME.",
     )
     @credentials_options
     @env_option(

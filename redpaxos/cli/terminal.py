@@ -20,7 +20,7 @@ _ROW_COUNT = 20
 # A smaller screen gets no notes, no log table, fewer columns, and only the latest leader changes.
 _LARGE_WIDTH = 120
 _LARGE_HEIGHT = 40
-_WIDE_COLUMNS = ("release", "Redis")
+_WIDE_COLUMNS = ("release", "Redis", "broker")
 _SMALL_CHANGE_COUNT = 3
 
 

@@ -15,7 +15,7 @@ from redpaxos.config.options import CREDENTIALS_OPTIONS, expand_home, read_optio
 from redpaxos.errors import AddressError
 from redpaxos.paxos.aliases import with_aliases
 from redpaxos.transport.base import TransportUrlError
-from redpaxos.transport.open import Servers
+from redpaxos.transport.open import Servers, find_servers
 
 # Each client option, and the arguments of connect() that override it.
 _ARGUMENTS = {
@@ -83,11 +83,9 @@ def _share_a_server(given: "Servers | None", configured: "Servers") -> bool:
     """
     if given is None:
         return False
-    from redpaxos.transport.redis.urls import find_addresses  # Lazy, so that custom transports do not import redis-py.
-
     try:
-        names = {address.name for address in find_addresses(given)}
-        return any(address.name in names for address in find_addresses(configured))
+        names = {address.name for address in find_servers(given)}
+        return any(address.name in names for address in find_servers(configured))
     except TransportUrlError:
         return False
 

@@ -3,6 +3,7 @@
 durations     converts a timedelta to seconds
 extras        gives a released struct further attributes, without changing its fields
 former_paths  keeps the former names of modules importable
+schemes       tells the URLs of Redis from those of other brokers
 signatures    inspects a user's function without failing on its annotations
 text          decodes, parses and safely displays user-provided text
 threads       creates the library's threads, none of which keeps running in a forked child

@@ -9,6 +9,7 @@ json_channels  publishes proposals for a cluster or network, and keeps the answe
 entries        makes an entry without a cluster
 fake_server    creates the fakeredis server of both
 contract       the tests that every transport has to pass
+deadlines      makes those tests fail instead of hanging
 inbox          keeps what a transport delivers, and waits for it
 """
 

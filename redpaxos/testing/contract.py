@@ -2,22 +2,49 @@
 
 import threading
 from collections.abc import Callable, Iterator
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing
+from contextlib import ExitStack
+from functools import partial, wraps
+from random import Random
+from typing import TypeVar
 
 import pytest
 
 from redpaxos.channels.names import Channels
+from redpaxos.testing.deadlines import run_within
 from redpaxos.testing.inbox import DEADLINE_SECONDS, Inbox
-from redpaxos.transport.base import Transport, TransportClosedError
+from redpaxos.transport.base import Transport, TransportClosedError, TransportError, limit_of
 from redpaxos.transport.custom import OwnTransport, open_own
+from redpaxos.transport.pieces import LARGE_FRAME_BYTES
 
 MakeTransport = Callable[[], Transport]
+_Class = TypeVar("_Class", bound=type)
 
 # Payloads that a careless transport alters: empty, binary, shaped like the Redis protocol, and large.
 _PAYLOADS = [b"", b"\x00", b"\r\n", b"*3\r\n$7\r\nmessage\r\n", bytes(range(256)), b"\xff" * 1_000_000]
 
 
+def _payloads_for(transport: Transport) -> list[bytes]:
+    """Return the test payloads, shortened to the transport's declared limit."""
+    return [payload[: limit_of(transport) or None] for payload in _PAYLOADS]
+
+
+def _with_deadlines(tests: _Class) -> _Class:
+    """Make each test of a class fail if a call blocks. The deadlines inside a test expire first, and say more."""
+
+    def bounded(test: Callable[..., None]) -> Callable[..., None]:
+        @wraps(test)
+        def run(*arguments: object, **fixtures: object) -> None:
+            run_within(4 * DEADLINE_SECONDS, [partial(test, *arguments, **fixtures)])
+
+        return run
+
+    for name, test in list(vars(tests).items()):
+        if name.startswith("test_"):
+            setattr(tests, name, bounded(test))
+    return tests
+
+
+@_with_deadlines
 class TransportContract:
     """Inherit these tests, and add a fixture `open_transport`. It returns a function that opens a new endpoint::
 
@@ -34,17 +61,39 @@ class TransportContract:
     @pytest.fixture
     def make(self, open_transport: OwnTransport) -> Iterator[MakeTransport]:
         """Yield a function that opens endpoints, and close them after the test."""
+
+        def open_one() -> Transport:
+            transport = open_own(open_transport)
+            opened.callback(run_within, DEADLINE_SECONDS, [transport.close])
+            return transport
+
         with ExitStack() as opened:
-            yield lambda: opened.enter_context(closing(open_own(open_transport)))
+            yield open_one
+
+    def test_a_large_frame_arrives(self, make: MakeTransport) -> None:
+        inbox = Inbox()
+        channels = Channels("demo")
+        receiver = make()
+        sender = make()
+        receiver.subscribe(channels.incoming("n2"), inbox.deliver)
+        payload = Random(0).randbytes(LARGE_FRAME_BYTES)  # Compression must not hide a limit.
+        advice = "set the transport's max_payload_bytes to the largest payload that its broker carries"
+        try:
+            run_within(2 * DEADLINE_SECONDS, [partial(sender.publish, channels.outgoing("n2", "n1"), payload)])
+            is_unaltered = inbox.wait_for(1, DEADLINE_SECONDS)[0][1] == payload
+        except (AssertionError, TransportError) as error:
+            raise AssertionError(f"a frame of {len(payload):,} bytes did not arrive: {advice}") from error
+        assert is_unaltered, f"a frame of {len(payload):,} bytes was altered: {advice}"
 
     def test_payloads_arrive_unaltered(self, make: MakeTransport) -> None:
         inbox = Inbox()
         receiver = make()
         sender = make()
         receiver.subscribe("news", inbox.deliver)
-        for payload in _PAYLOADS:
+        payloads = _payloads_for(sender)
+        for payload in payloads:
             sender.publish("news", payload)
-        assert inbox.wait_for(len(_PAYLOADS)) == [("news", payload) for payload in _PAYLOADS]
+        assert inbox.wait_for(len(payloads)) == [("news", payload) for payload in payloads]
 
     def test_a_subscription_is_in_force_when_subscribe_returns(self, make: MakeTransport) -> None:
         receiver = make()
@@ -60,7 +109,7 @@ class TransportContract:
         receiver = make()
         sender = make()
         receiver.subscribe("news:*", inbox.deliver)
-        frames = [(f"news:{number % 3}", payload) for number, payload in enumerate(_PAYLOADS)]
+        frames = [(f"news:{number % 3}", payload) for number, payload in enumerate(_payloads_for(sender))]
         sender.publish_together(frames)
         assert inbox.wait_for(len(frames)) == frames
 
@@ -160,8 +209,7 @@ class TransportContract:
             for number in range(200):
                 sender.publish("busy", b"%d %d" % (name, number))
 
-        with ThreadPoolExecutor(8) as pool:
-            list(pool.map(publish_all, range(8)))
+        run_within(3 * DEADLINE_SECONDS, [partial(publish_all, name) for name in range(8)])
         inbox.wait_for(8 * 200)
         for name in range(8):
             own = [payload for payload in inbox.payloads if payload.startswith(b"%d " % name)]
@@ -171,8 +219,7 @@ class TransportContract:
         receiver = make()
         sender = make()
         inboxes = {f"topic:{number}:{end}": Inbox() for number in range(30) for end in ("n1", "*")}
-        with ThreadPoolExecutor(8) as pool:
-            list(pool.map(lambda name: receiver.subscribe(name, inboxes[name].deliver), inboxes))
+        run_within(3 * DEADLINE_SECONDS, [partial(receiver.subscribe, name, inboxes[name].deliver) for name in inboxes])
         for name in inboxes:
             sender.publish(name.replace("*", "n1"), b"x")
         # Each topic is published twice: for its own name, and for its name with the star.
@@ -200,8 +247,7 @@ class TransportContract:
 
         receiver.subscribe("single:1", deliver)
         receiver.subscribe("single:*", deliver)
-        with ThreadPoolExecutor(4) as pool:
-            list(pool.map(publish_often, senders))
+        run_within(3 * DEADLINE_SECONDS, [partial(publish_often, sender) for sender in senders])
         done.wait_for(800)  # Four senders, 100 payloads each, and two subscriptions.
         assert not overlaps
 

@@ -40,6 +40,7 @@ def test_a_node_holds_the_four_connections_that_doctor_counts(server, tmp_path, 
 
     (finding,) = [each for each in examine(find_addresses(server.url)[0], "", "") if each.check == "connections"]
     assert "three nodes need 12, and each client 2" in finding.text
+    assert "six actors need 30" in finding.text
     server.cli("ACL", "SETUSER", "n1", "on", ">secret", "allchannels", *rights.split())
     url = server.url.replace("://", "://n1:secret@")
     config = NodeConfig("n1", "test", ("n1",))

@@ -222,3 +222,51 @@ def test_a_transport_and_a_server_exclude_each_other(open_transport):
         redpaxos.connect("redis://127.0.0.1:1", transport=open_transport, cluster="own")
     with pytest.raises(AddressError, match="either"):
         redpaxos.serve("n1", redis="redis://127.0.0.1:1", transport=open_transport, cluster="own", members=["n1"])
+
+
+class Limited(Bus):
+    max_payload_bytes = 4096
+
+    def publish(self, channel, payload):
+        assert len(payload) <= self.max_payload_bytes
+        super().publish(channel, payload)
+
+
+class TestDeclaredLimit(TransportContract):
+    @pytest.fixture
+    def open_transport(self):
+        return partial(Limited, [])
+
+
+@pytest.mark.parametrize("fault", ["drops", "raises", "truncates", "blocks"])
+def test_the_contract_names_an_undeclared_limit(monkeypatch, request, fault):
+    monkeypatch.setattr("redpaxos.testing.contract.DEADLINE_SECONDS", 0.05)
+    released = threading.Event()
+    request.addfinalizer(released.set)
+    subscribers = []
+
+    class Undeclared(Bus):
+        def publish(self, channel, payload):
+            if fault == "blocks":
+                released.wait()
+            elif fault != "drops":
+                super().publish(channel, b"bad" if fault == "raises" else payload[: 8 * 1024 * 1024])
+
+    test = TransportContract.test_a_large_frame_arrives.__wrapped__  # Without the deadline of the whole test.
+    with pytest.raises(AssertionError, match="set the transport's max_payload_bytes"):
+        test(None, lambda: completed(Undeclared(subscribers)))
+
+
+def test_the_contract_fails_instead_of_hanging(monkeypatch, request):
+    monkeypatch.setattr("redpaxos.testing.contract.DEADLINE_SECONDS", 0.01)
+    released = threading.Event()
+    request.addfinalizer(released.set)
+    with pytest.raises(AssertionError, match="a call has not returned"):
+        TransportContract().test_a_publisher_hears_itself(released.wait)
+
+
+def test_a_tiny_limit_is_rejected():
+    bus = Bus([])
+    bus.max_payload_bytes = 32
+    with pytest.raises(TransportError, match="at least 1024, found 32"):
+        completed(bus)

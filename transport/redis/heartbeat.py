@@ -30,7 +30,11 @@ ENOUGH_BEAT_COUNT = 6
 class HeartbeatTracker:
     """Tracks the heartbeats of one connection. It first waits for the server to confirm the heartbeat channel."""
 
-    def __init__(self, now: float, round_trip_seconds: float = 0.0) -> None:
+    def __init__(
+        self, now: float, round_trip_seconds: float = 0.0, *, timeouts: tuple[float, float] | None = None
+    ) -> None:
+        """`timeouts` replace SILENCE_SECONDS, also after a pause, and LOST_ECHO_SECONDS."""
+        self._timeouts = timeouts
         self._distance_seconds = 2 * round_trip_seconds  # A distant server's echo gets this much more time.
         self._unanswered_since: float | None = now  # When the pending heartbeat was sent; None if there is none.
         self._next_at = now  # The earliest time for the next heartbeat.
@@ -69,8 +73,9 @@ class HeartbeatTracker:
         """Return when the pending heartbeat times out: after a period of silence, or at a longer hard limit."""
         if self._unanswered_since is None:
             return math.inf
-        silent_at = max(self._unanswered_since, self._active_at) + self._silence_seconds
-        return min(silent_at, self._unanswered_since + LOST_ECHO_SECONDS) + self._distance_seconds
+        silence_seconds, lost_echo_seconds = self._timeouts or (self._silence_seconds, LOST_ECHO_SECONDS)
+        silent_at = max(self._unanswered_since, self._active_at) + silence_seconds
+        return min(silent_at, self._unanswered_since + lost_echo_seconds) + self._distance_seconds
 
 
 class RoundTrips:

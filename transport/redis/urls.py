@@ -12,6 +12,7 @@ from urllib.parse import SplitResult, unquote, urlsplit
 import redis
 from redis.connection import ConnectionPool
 
+from redpaxos.support.schemes import REDIS_SCHEMES
 from redpaxos.transport.base import TransportDownError, TransportUrlError
 from redpaxos.transport.credentials import Login, WithLogin
 from redpaxos.transport.passwords import warn_of_spaces
@@ -19,10 +20,9 @@ from redpaxos.transport.redis.address import Address, addresses_of_client, make_
 
 # Maps each Sentinel scheme to the scheme of its connections.
 _SENTINEL_SCHEMES = {"sentinel": "redis", "sentinels": "rediss"}
-_SCHEMES = ("redis", "rediss", "valkey", "valkeys", "unix", *_SENTINEL_SCHEMES)
 _SENTINEL_PORT = 26379
 # A space alone does not end a URL, because a password or a path may have one.
-_BETWEEN_URLS = re.compile(rf"(?<![\s,;])\s+(?=(?:{'|'.join(_SCHEMES)})://)")
+_BETWEEN_URLS = re.compile(rf"(?<![\s,;])\s+(?=(?:{'|'.join(REDIS_SCHEMES)})://)")
 # Another scheme, or other credentials after a whole address.
 _SECOND_SERVER = re.compile(r"[\s,;]\w+://|(@\S+|:///\S*|//[\w.-]+(:\d+)?)[\s,;]+\S*:\S*@")
 _SEVERAL = "give several servers as whole URLs with only spaces between them"
@@ -154,7 +154,7 @@ def _hosts(parts: SplitResult) -> list[tuple[str, int | None]]:
 def _address_problem(url: str) -> str:
     """Return what is wrong with a URL apart from its options, or an empty string."""
     scheme = url.partition("://")[0].lower()
-    if scheme not in _SCHEMES:
+    if scheme not in REDIS_SCHEMES:
         schemes = "redis://, rediss://, valkey://, valkeys://, unix://, sentinel:// or sentinels://"
         return f"expected {schemes}, as in redis://localhost:6379"
     if _SECOND_SERVER.search(url):

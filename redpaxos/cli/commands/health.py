@@ -28,7 +28,7 @@ from redpaxos.paxos.aliases import with_aliases
 from redpaxos.paxos.errors import ConfigurationError
 
 if TYPE_CHECKING:
-    from redpaxos.admin.doctor import Finding
+    from redpaxos.admin.findings import Finding
 
 # The timeout for the nodes' reports. A node that is down never responds.
 _REPORT_SECONDS = 1.0
@@ -65,7 +65,7 @@ def health(*, cluster: Cluster, timeout: float, as_json: bool) -> int:
                 line = f"a linearizable read took {seconds * 1000:.1f} ms"
             except NotDoneError as error:
                 line = str(error)
-            verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)))
+            verdict = Health(client.status(timeout=min(timeout, _REPORT_SECONDS)), cluster.redis)
         is_full = verdict.is_full
         # Reads succeed in spite of these faults.
         has_fault = verdict.is_half_restored or verdict.log_conflict or verdict.is_blocked_by_hang
@@ -147,6 +147,8 @@ def doctor(
     Checks TLS, authentication, commands, latency, channel permissions, and the server's role and limits. Prints one
     line per check, with advice. Exits with 4 if a node could not use the server.
 
+    For the URL of a custom transport, checks the connection, latency, channels and the size of a message.
+
     With --cluster, also names each setting that should be equal on all nodes and differs.
 
     Needs no running node, changes nothing, and is safe to run alongside a live cluster.
@@ -154,14 +156,14 @@ def doctor(
     from redpaxos.admin.doctor import examine
     from redpaxos.channels.names import check_name
     from redpaxos.config.options import servers_in
-    from redpaxos.transport.redis.urls import find_addresses
+    from redpaxos.transport.open import find_servers
 
     if not (urls or redis):
         raise click.UsageError("specify the server to check, for example: redpaxos doctor redis://localhost:6379")
     cluster = check_name("cluster", cluster_name) if cluster_name else ""
     node = check_name("node", node_name) if node_name else ""
     failed: dict[str, list[str]] = {}
-    addresses = find_addresses(servers_in(login, urls or redis))
+    addresses = find_servers(servers_in(login, urls or redis))
     for address in addresses:
         if not as_json:
             print_line(address.name)
@@ -196,7 +198,8 @@ def _print_finding(server: str, finding: "Finding", *, as_json: bool) -> None:
 
 def _settings_finding(cluster: Cluster, secret_file: str | None, second_secret_file: str | None) -> "Finding":
     """Compare the nodes' settings. An error only makes the result unknown, since the server may still be suitable."""
-    from redpaxos.admin.doctor import Finding, compare_settings
+    from redpaxos.admin.doctor import compare_settings
+    from redpaxos.admin.findings import Finding
     from redpaxos.admin.report import read_reports
     from redpaxos.config.options import read_secret
 
@@ -222,11 +225,11 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     from redpaxos.admin.bug_report import changed_settings, server_findings, shown_options, versions
     from redpaxos.channels.names import check_name
     from redpaxos.config.options import read_options
-    from redpaxos.transport.redis.urls import find_addresses
+    from redpaxos.transport.open import find_servers
 
     check_name("cluster", cluster.name)
     servers = cluster.servers
-    addresses = find_addresses(servers)
+    addresses = find_servers(servers)
     options = read_options(cluster.config_file) | _options_of(cluster)
     settings = options.pop("settings")
     parts: dict[str, dict[str, Any]] = {

@@ -13,7 +13,7 @@ from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Text, env_option
 from redpaxos.cli.output import Part, print_json, print_line
 from redpaxos.cli.repeated import CheckedCommand
-from redpaxos.errors import CHECK_NAME_AND_SECRET, RedpaxosError
+from redpaxos.errors import RedpaxosError, check_name_and_secret
 
 if TYPE_CHECKING:
     from redpaxos.admin.health import Health, NodeWarning
@@ -90,10 +90,10 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
     from redpaxos.admin.replicas import complete_copies, copies_line, needed_copies, replica_warnings
 
     with cluster.connect() as client:
-        health = Health(client.status(timeout=timeout))
+        health = Health(client.status(timeout=timeout), cluster.redis)
         if replica_warnings(health):
             # status() waits only briefly for nodes that neither vote nor lead.
-            health = Health(client.reports(timeout=timeout))
+            health = Health(client.reports(timeout=timeout), cluster.redis)
         waiting = waiting_stores(client, _WAITING_SECONDS)
         parked = [] if as_json else _parked_lines(client, health, timeout)
     of_cluster = waiting_warnings(health, waiting) + replica_warnings(health)
@@ -174,7 +174,7 @@ def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) ->
     if not health.reports:
         say(
             f"node {node} of cluster {cluster.name} does not respond: "
-            f"check that it is running, and {CHECK_NAME_AND_SECRET}"
+            f"check that it is running, and {check_name_and_secret(' '.join(cluster.redis))}"
         )
     return ExitCode.DONE if health.reports else ExitCode.NOT_DONE
 

@@ -177,3 +177,27 @@ def test_the_reads_of_many_consumers_are_bounded_together() -> None:
     for number in range(1000):
         assert leader.cycle(JsonRead(Selection(1), f"c{number}")) == []
     assert leader.cycle(READ) == [OVERLOADED]
+
+
+@pytest.mark.parametrize("limit", [0, 10_000])
+@pytest.mark.parametrize("payload_bytes", [1024, 1100, 5000])
+def test_pages_are_shortened_to_the_limit_of_the_transport(payload_bytes: int, limit: int) -> None:
+    values = ["x" * (number * 37 % 300) for number in range(120)]
+    commands = [Command(f"c{number}", json.dumps(value).encode()) for number, value in enumerate(values)]
+    leader = Leader(batch(*commands), payload_bytes=payload_bytes)
+    received: list[str] = []
+    while len(received) < len(values):
+        page = leader.read(len(received) + 1, limit=limit)
+        received += [entry["value"] for entry in page["entries"]]
+        size = len(leader.effects.announce[0].payload)
+        assert size <= payload_bytes
+        assert size > payload_bytes / 2 or received == values
+        assert page["next_revision"] == len(received) + 1
+    assert received == values
+
+
+def test_an_entry_above_the_limit_of_the_transport_ends_a_page_and_is_refused_by_its_revision() -> None:
+    leader = Leader(batch(BLUE, Command("large", b'"%b"' % (b"x" * 1000)), RED), payload_bytes=1024)
+    assert leader.read(1)["next_revision"] == 2
+    assert leader.read(2)["reason"].startswith("revision 2 is too large for the transport's max_payload_bytes, 1024")
+    assert leader.read(3)["entries"][0]["value"] == "red"

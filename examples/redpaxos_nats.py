@@ -1,0 +1,65 @@
+"""A transport for nats:// URLs. It needs nats-py, and this directory in PYTHONPATH.
+
+A subject is a channel's name with its colons and dots swapped, so proposals go to `redpaxos.CLUSTER.propose`.
+"""
+
+import asyncio
+import threading
+from concurrent.futures import Future
+from contextlib import suppress
+
+import nats
+
+SWAP = str.maketrans(":.*", ".:>")
+
+
+class Transport:
+    """One connection, with an event loop on its own thread. redpaxos opens another instance after an outage."""
+
+    def __init__(self, url):
+        self.client = nats.NATS()
+        self.outgoing = asyncio.Queue()
+        self.error = None
+        connected = Future()
+        self.thread = threading.Thread(target=lambda: asyncio.run(self._run(url, connected)), daemon=True)
+        self.thread.start()
+        self.loop = connected.result()
+        self.max_payload_bytes = self.client.max_payload
+
+    def subscribe(self, channel, deliver):
+        asyncio.run_coroutine_threadsafe(self._subscribe(channel, deliver), self.loop).result(timeout=30)
+
+    def publish(self, channel, payload):
+        if self.client.is_closed:
+            raise ConnectionError(self.client.last_error or "the connection is closed")
+        self.loop.call_soon_threadsafe(self.outgoing.put_nowait, (channel.translate(SWAP), payload))
+
+    def close(self):
+        self.loop.call_soon_threadsafe(self.outgoing.put_nowait, None)
+        if threading.current_thread() is not self.thread:
+            self.thread.join()
+
+    async def _run(self, url, connected):
+        options = {"allow_reconnect": False, "max_reconnect_attempts": 1, "reconnect_time_wait": 0}
+        try:
+            await self.client.connect(url, error_cb=self._note_error, **options)
+        except Exception as error:
+            connected.set_exception(self.error or error)
+        else:
+            connected.set_result(asyncio.get_running_loop())
+            while message := await self.outgoing.get():
+                with suppress(nats.errors.Error):  # A transport may lose messages.
+                    await self.client.publish(*message)
+        with suppress(Exception):  # nats-py may raise if it has no connection.
+            await self.client.close()
+
+    async def _subscribe(self, channel, deliver):
+        async def receive(message):
+            deliver(message.subject.translate(SWAP), message.data)
+
+        await self.client.subscribe(channel.translate(SWAP), cb=receive)
+        await self.client.flush()
+        await self.client.flush()  # The first PING may overtake the subscription in nats-py's buffer.
+
+    async def _note_error(self, error):
+        self.error = error
