@@ -20,7 +20,9 @@ from benchmarks.failover import Plan as Failover
 from benchmarks.links import enter_own_network
 from benchmarks.log.comparison import Plan as Log
 from benchmarks.log.comparison import actors_table, log_table, run_actors, run_log
+from benchmarks.log.jetstream import find_nats
 from benchmarks.log.learners import learners_table
+from benchmarks.log.transports import transports_table
 from benchmarks.peers.plan import PLANS, Plan
 from benchmarks.peers.running import run_plan
 from benchmarks.peers.tables import picture, tables
@@ -412,6 +414,17 @@ def actors(*, rounds: int, seconds: float, json_path: Path | None, data_dir: Pat
 def learners(*, rounds: int, entries: int) -> None:
     """Compare the CPU time of a learner that feeds an actor with subscribe(), and with consume()."""
     click.echo(learners_table(rounds, entries))
+
+
+@main.command()
+@click.option("--rounds", default=5, show_default=True, type=click.IntRange(1), help="How many rounds.")
+@click.option("--seconds", default=1.5, show_default=True, type=click.FloatRange(0), help="The length of each run.")
+def transports(*, rounds: int, seconds: float) -> None:
+    """Compare six actor processes on NATS with the same on Redis. Needs nats-server and nats-py."""
+    program = find_nats()
+    if program is None:
+        raise click.ClickException("install nats-server, or name it in NATS_SERVER")
+    click.echo(transports_table(program, rounds, seconds))
 
 
 @main.command()

@@ -16,5 +16,6 @@ jetstream
 streams
 subscriber    learners that feed a Pykka actor
 learners      compares their CPU time
+transports    compares actors on NATS with actors on Redis
 comparison    the rounds, and their table
 """

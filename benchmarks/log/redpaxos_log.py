@@ -57,11 +57,7 @@ class RedpaxosLog:
 
     def append(self, load: Load, may_send: Limit) -> int:
         """Publish proposals, and count their entries on `chosen`."""
-        field = b'"value":%b' % load.value
-        if load.value_count > 1:
-            field = b'"values":[%b]' % b",".join([load.value] * load.value_count)
-        stream = b'"stream":"log-%b",' % BLANK_STREAM if load.has_streams else b""
-        template = command(b"PUBLISH", f"{_PREFIX}propose".encode(), b'{%b"id":"%b",%b}' % (stream, BLANK_ID, field))
+        template = command(b"PUBLISH", f"{_PREFIX}propose".encode(), proposal_template(load))
         with open_connection(self._cluster.url) as sending, open_connection(self._cluster.url) as listening:
             sending.sendall(command(b"CLIENT", b"REPLY", b"OFF"))
             for name in ("chosen", "rejected"):
@@ -118,6 +114,15 @@ class SubscribedLog(RedpaxosLog):
                 raise ProcessError(f"the subscriber has not received all entries: {output[-500:]}")
             time.sleep(_POLL_SECONDS)
         return count
+
+
+def proposal_template(load: Load) -> bytes:
+    """Return the JSON text of a proposal, with placeholders for its id and stream."""
+    field = b'"value":%b' % load.value
+    if load.value_count > 1:
+        field = b'"values":[%b]' % b",".join([load.value] * load.value_count)
+    stream = b'"stream":"log-%b",' % BLANK_STREAM if load.has_streams else b""
+    return b'{%b"id":"%b",%b}' % (stream, BLANK_ID, field)
 
 
 def _await_payload(wire: Wire) -> bytes:
