@@ -148,7 +148,8 @@ class _Completed:
             self._transport.subscribe(channel, partial(self._receive, channel, self._joiner.joining(deliver)))
 
     def publish(self, channel: str, payload: bytes) -> None:
-        if self._limit_bytes and (error := self._sizes.rejection(channel, payload, self._limit_bytes)):
+        error = self._sizes.rejection(channel, payload, self._limit_bytes) if self._limit_bytes else None
+        if error is not None:
             raise error
         with self._call("publish"):
             for piece in split(payload, self._limit_bytes):

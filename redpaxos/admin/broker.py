@@ -17,7 +17,7 @@ WAIT_SECONDS = 2 * SILENCE_SECONDS
 """The timeout of each check. By then the transport has diagnosed a silent broker or a blocked call."""
 
 
-def examine_broker(plugin: Plugin, cluster: str, node: str) -> Iterator[Finding]:
+def examine_broker(plugin: Plugin, cluster: str, node: str, far_seconds: float) -> Iterator[Finding]:
     """Yield the findings about a broker. `cluster` and `node` name the channels to try; either may be empty."""
     with closing(PluginTransport(plugin, WAIT_SECONDS)) as transport:
         (server,) = transport.stats().servers
@@ -26,7 +26,7 @@ def examine_broker(plugin: Plugin, cluster: str, node: str) -> Iterator[Finding]
             yield Finding("connection", "failed", server.problem + advice)
             return
         yield Finding("connection", "ok", "heartbeats come back from the broker")
-        yield judge_round_trip(server.round_trip_seconds or 0.0)
+        yield judge_round_trip(server.round_trip_seconds or 0.0, far_seconds)
         channels = _channels(transport, cluster, node)
         yield channels
         if channels.verdict != "failed":

@@ -86,12 +86,14 @@ def redact_credentials_command(text: str, servers: object) -> str:
     return text
 
 
-def cluster_status(answers: list[RawReport], waiting: Collection[str] = ()) -> dict[str, Any]:
+def cluster_status(
+    answers: list[RawReport], waiting: Collection[str] = (), servers: Collection[str] = ()
+) -> dict[str, Any]:
     """Return the cluster's health, and each actor's response.
 
-    `waiting` names the nodes that are waiting to join.
+    `waiting` names the nodes that are waiting to join, and `servers` is as in Health.
     """
-    health = Health(_harmless(answer) for answer in answers)
+    health = Health(map(_harmless, answers), servers)
     node_warnings = health.early_warnings() + waiting_warnings(health, waiting)
     warnings = [f"{warning.node}: {warning.text}" for warning in node_warnings]
     return {

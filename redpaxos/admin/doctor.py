@@ -31,6 +31,8 @@ from redpaxos.transport.redis.login import ask, close, connect, explain_failure,
 
 # The reported round trip is the median of this many samples.
 _TRIP_COUNT = 5
+# A longer round trip gets a warning.
+_FAR_SECONDS = 0.1
 _CONNECTION_COUNT = 12  # For three nodes.
 _ACTOR_CONNECTION_COUNT = 30  # For three acceptors, two proposers and a learner.
 # A server that uses more than this share of its memory limit gets a warning.
@@ -53,7 +55,7 @@ _NOT_REPORTED = "not reported by the server"
 def examine(address: Address | Plugin, cluster: str, node: str) -> Iterator[Finding]:
     """Yield the findings about a server. `cluster` and `node` name the channels to try; either may be empty."""
     if isinstance(address, Plugin):
-        yield from examine_broker(address, cluster, node)
+        yield from examine_broker(address, cluster, node, _FAR_SECONDS)
         return
     finder = make_finder(address)
     try:
@@ -211,7 +213,7 @@ def _round_trip(server: Address) -> Finding:
                 text = f"published messages do not arrive ({explain_failure(error, listener)}); {advice}"
                 return Finding("round trip", "failed", text)
             times.append(time.monotonic() - sent_at)
-    return judge_round_trip(statistics.median(times))
+    return judge_round_trip(statistics.median(times), _FAR_SECONDS)
 
 
 def _channels(server: Address, cluster: str, node: str, has_patterns: bool) -> Finding:

@@ -2,9 +2,6 @@
 
 from typing import Literal, NamedTuple
 
-# A longer round trip gets a warning.
-_FAR_SECONDS = 0.1
-
 
 class Finding(NamedTuple):
     """The result of one check. With "failed", a node would not work. With "warning", a node would still work."""
@@ -14,10 +11,10 @@ class Finding(NamedTuple):
     text: str
 
 
-def judge_round_trip(seconds: float) -> Finding:
-    """Return the finding for a measured round trip."""
+def judge_round_trip(seconds: float, far_seconds: float) -> Finding:
+    """Return the finding for a round trip, which is a warning above `far_seconds`."""
     text = f"{seconds * 1000:.1f} ms"
-    if seconds > _FAR_SECONDS:
+    if seconds > far_seconds:
         advice = "raise election_timeout_seconds, or run the nodes closer to the server"
         return Finding("round trip", "warning", f"{text}; {advice}")
     return Finding("round trip", "ok", text)

@@ -38,7 +38,8 @@ def find_plugin(servers: object) -> Plugin | None:
     listed = given if isinstance(given, list | tuple) else [given]
     urls = [url.strip() for each in listed if isinstance(each, str) for url in _BETWEEN_URLS.split(each.strip())]
     for url in urls:
-        if not (module := _module_of(url)):
+        module = _module_of(url)
+        if not module:
             continue
         if len(listed) > 1 or len(urls) > 1:
             raise _unusable(url, "a custom transport takes one URL, and no other server")

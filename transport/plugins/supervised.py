@@ -203,13 +203,16 @@ class PluginTransport:
         """Wait until a connection fails, and return the reason."""
         now = 0.0  # This clock counts the waits below, so that a pause of the process does not look like silence.
         tracker = HeartbeatTracker(now, timeouts=(SILENCE_SECONDS, LOST_ECHO_SECONDS))
-        echo_count = received_count = sent_count = 0
+        echo_count = 0
+        received_count = 0
+        sent_count = 0
         while not connection.ending.wait(BEAT_SECONDS):
             now += BEAT_SECONDS
             if connection.echo_count != echo_count:
                 tracker.sent(now)  # The timeouts now apply to the next heartbeat.
             if tracker.is_lost(now, idle=connection.received_count == received_count):
-                if (call := connection.current_call) and connection.sent_count == sent_count:
+                call = connection.current_call
+                if call and connection.sent_count == sent_count:
                     return f"{call} has not returned"
                 advice = f"check that the broker is running, and allows {ECHO_PREFIX}*"
                 return connection.error or f"heartbeats do not come back; {advice}"

@@ -17,13 +17,14 @@ from msgspec.structs import replace
 from redpaxos.admin.progress import copying
 from redpaxos.admin.report import Report, read_reports
 from redpaxos.client import Client, thread_of
-from redpaxos.errors import NotDoneError, RejectedError, UndecidedError, check_name_and_secret
+from redpaxos.errors import CHECK_NAME_AND_SECRET, NotDoneError, RejectedError, UndecidedError
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.errors import NEW_CLUSTER_ADVICE, ConfigurationError
 from redpaxos.paxos.groups import members_group
 from redpaxos.paxos.members import Membership, encode_members, successor
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Query
 from redpaxos.paxos.values import Command
+from redpaxos.support.schemes import worded_for
 
 Reports = list[Report]
 
@@ -113,7 +114,8 @@ def require_replicas(members: Membership, leaving: set[str], reports: Reports) -
 def reported_members(reports: Reports, where: str = "") -> Membership:
     """Return the latest membership that any node reports. Raises NotDoneError if there are no reports."""
     if not reports:
-        problem = f"no node responds: check that a quorum is running, and {check_name_and_secret(where)}"
+        advice = worded_for(CHECK_NAME_AND_SECRET, where)
+        problem = f"no node responds: check that a quorum is running, and {advice}"
         raise NotDoneError(f"{problem} ({where})" if where else problem)
     # Nodes may have been started with different initial members. Prefer the list of a voting acceptor.
     return max(reports, key=lambda report: (report.membership.number, bool(report.admitted))).membership

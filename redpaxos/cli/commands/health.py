@@ -19,6 +19,7 @@ from redpaxos.cli.options import (
     credentials_options,
     env_option,
     output_option,
+    quieten_transport,
     with_client_log,
 )
 from redpaxos.cli.output import print_json, print_line
@@ -162,6 +163,7 @@ def doctor(
         raise click.UsageError("specify the server to check, for example: redpaxos doctor redis://localhost:6379")
     cluster = check_name("cluster", cluster_name) if cluster_name else ""
     node = check_name("node", node_name) if node_name else ""
+    quieten_transport()
     failed: dict[str, list[str]] = {}
     addresses = find_servers(servers_in(login, urls or redis))
     for address in addresses:
@@ -228,6 +230,7 @@ def report(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     from redpaxos.transport.open import find_servers
 
     check_name("cluster", cluster.name)
+    quieten_transport()
     servers = cluster.servers
     addresses = find_servers(servers)
     options = read_options(cluster.config_file) | _options_of(cluster)
@@ -268,7 +271,7 @@ def _status(cluster: Cluster, timeout: float) -> dict[str, Any]:
 
     try:
         with cluster.connect() as client:
-            return cluster_status(client.status(timeout=timeout), waiting_stores(client))
+            return cluster_status(client.status(timeout=timeout), waiting_stores(client), cluster.redis)
     except NotDoneError as error:  # There is no connection to Redis.
         return {"healthy": False, "line": redact_credentials_command(str(error), cluster.servers)}
 

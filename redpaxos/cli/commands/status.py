@@ -13,7 +13,8 @@ from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.options import Cluster, Text, env_option
 from redpaxos.cli.output import Part, print_json, print_line
 from redpaxos.cli.repeated import CheckedCommand
-from redpaxos.errors import RedpaxosError, check_name_and_secret
+from redpaxos.errors import CHECK_NAME_AND_SECRET, RedpaxosError
+from redpaxos.support.schemes import worded_for
 
 if TYPE_CHECKING:
     from redpaxos.admin.health import Health, NodeWarning
@@ -174,7 +175,7 @@ def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) ->
     if not health.reports:
         say(
             f"node {node} of cluster {cluster.name} does not respond: "
-            f"check that it is running, and {check_name_and_secret(' '.join(cluster.redis))}"
+            f"check that it is running, and {worded_for(CHECK_NAME_AND_SECRET, *cluster.redis)}"
         )
     return ExitCode.DONE if health.reports else ExitCode.NOT_DONE
 

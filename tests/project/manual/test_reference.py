@@ -91,10 +91,10 @@ def test_every_setting_is_listed_with_its_default():
 
 
 def test_the_settings_that_other_pages_name_exist_and_have_the_values_given():
-    # The names of metrics look the same.
+    # The names of metrics look the same, and so does the attribute of a custom transport.
     text = "".join(read(page) for page in PAGES if page != "docs/monitoring.md")
     text = text.replace(section("docs/reference.md", "Metrics"), "")
-    assert set(re.findall(r"`(?!redpaxos_)(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(
+    assert set(re.findall(r"`(?!redpaxos_|max_payload_bytes`)(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(
         SETTING_NAMES + EXTENDED_NAMES
     )
     assert [

@@ -8,6 +8,7 @@ import pytest
 
 import redpaxos
 import redpaxos.asyncio
+from redpaxos.actors import Acceptor, Proposer
 from redpaxos.admin import broker as checks
 from redpaxos.admin.doctor import examine
 from redpaxos.admin.health import Health
@@ -79,3 +80,15 @@ def test_doctor_finds_an_undeclared_limit_and_denied_channels(broker, monkeypatc
     eventually(lambda: verdicts(broker).get("payload") == "warning")
     broker.denied = "redpaxos:{test"
     eventually(lambda: verdicts(broker).get("channels") == "failed")
+
+
+@pytest.fixture
+def redpaxos_transport(broker):
+    return broker.url
+
+
+def test_the_fixture_for_actors_takes_the_url(redpaxos_network, broker):
+    Acceptor.start(redpaxos_network, "a1", ["a1"])
+    Proposer.start(redpaxos_network, "p1", ["a1"])
+    assert redpaxos_network.leader() == "p1"
+    assert broker.instances
