@@ -110,8 +110,7 @@ class Learner(Member):
 
         Log entries are delivered once and in order, starting at `from_revision` or else at the oldest entry. The value
         of propose() is not part of the log, and has revision 0. At most about 100 values or 1 MiB are queued in the
-        receiver's inbox. They are read from this learner inside the process, so what it has learned is delivered even
-        while the network is down.
+        receiver's inbox. They are read from this learner inside the process.
 
         A stored revision means nothing in a cluster that was restored or reset. So store `report()["cluster_id"]` with
         it, and pass that as `cluster_id`: any other cluster then ends the subscription with OtherClusterError before

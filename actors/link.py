@@ -3,6 +3,7 @@
 from collections.abc import Callable, Container, Sequence
 from functools import partial
 from threading import Thread
+from time import monotonic
 from typing import Any
 
 from redpaxos.actors.local_reads import LocalReads
@@ -52,6 +53,7 @@ class Link:
 
     def _deliver(self, deliver: Deliver, channel: str, payload: bytes) -> None:
         if self.passes(channel):
+            self.local_reads.received_at = monotonic()
             deliver(channel, payload)
 
 
@@ -68,7 +70,7 @@ class LinkedTransport:
         self._transport.subscribe(channel, self._link.filtered(deliver))
 
     def publish(self, channel: str, payload: bytes) -> None:
-        if channel in self._routes:
+        if channel in self._routes and self._link.local_reads.may_bypass(channel):
             self._routes[channel](channel, payload)
         elif self._link.passes(channel):
             self._transport.publish(channel, payload)
@@ -76,7 +78,7 @@ class LinkedTransport:
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
         passed = []
         for channel, payload in frames:
-            if channel in self._routes:
+            if channel in self._routes and self._link.local_reads.may_bypass(channel):
                 self._routes[channel](channel, payload)
             elif self._link.passes(channel):
                 passed.append((channel, payload))

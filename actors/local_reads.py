@@ -9,10 +9,15 @@ workers of consume() own streams that no other copy may handle, so they must not
 
 from collections.abc import Callable
 from functools import partial
+from math import inf
+from time import monotonic
 
 from redpaxos.channels.names import LEARNER_SUFFIX, Channels
 from redpaxos.event_loop.incoming.mailbox import Mailbox
 from redpaxos.rpc.thread import ClientThread
+
+# The member counts as connected for this long after the transport has delivered a message.
+_CONNECTED_SECONDS = 0.15
 
 
 class LocalReads:
@@ -21,6 +26,9 @@ class LocalReads:
     def __init__(self, cluster: str, node: str) -> None:
         # For each such channel, the function that takes its payloads. Any thread may call it, and it does not block.
         self.routes: dict[str, Callable[[str, bytes], object]] = {}
+        # When the transport last delivered a message to the member.
+        self.received_at = -inf
+        self._requests = ""
         self._channels = Channels(cluster)
         self._node = node
         self._event_loop: tuple[Mailbox, list[str]] | None = None
@@ -31,11 +39,18 @@ class LocalReads:
 
     def connect(self, client: ClientThread) -> None:
         """Keep this client's requests to the node, and the responses, inside the process."""
-        requests = self._channels.outgoing(self._node + LEARNER_SUFFIX, client.name)
+        self._requests = self._channels.outgoing(self._node + LEARNER_SUFFIX, client.name)
         responses = self._channels.outgoing(client.name, self._node)
-        self.routes[requests] = self._deliver_request
+        self.routes[self._requests] = self._deliver_request
         # The callback of the client's subscription would not wake a client that runs on its transport's thread.
         self.routes[responses] = partial(client.post, client.engine.connection.receive)
+
+    def may_bypass(self, channel: str) -> bool:
+        """Return whether a payload on one of the `routes` may bypass the transport now.
+
+        A disconnected node must take no request, because it would serve values that have been erased since.
+        """
+        return channel != self._requests or monotonic() - self.received_at < _CONNECTED_SECONDS
 
     def close(self) -> None:
         """Release the event loop, which has stopped."""

@@ -3,6 +3,7 @@
 import subprocess
 import sys
 import threading
+import time
 from contextlib import ExitStack, closing
 from queue import SimpleQueue
 
@@ -11,6 +12,7 @@ import pykka
 import pytest
 
 import redpaxos
+from redpaxos import NotDoneError
 from redpaxos.actors import Acceptor, Learner, Network, Proposer, memory_network, redis_network
 from redpaxos.actors.cleanup import stopping_new_actors
 from redpaxos.channels.names import CLIENT_PREFIX, Channels
@@ -158,7 +160,21 @@ def test_a_learner_that_is_cut_off_delivers_what_it_has_and_the_rest_after_it_re
     assert tap.values_sent_by("l1") == 0
 
 
-def test_during_an_outage_a_learner_delivers_and_blames_no_acl(stack, monkeypatch, caplog):
+def test_a_disconnected_learner_serves_nothing_because_it_may_have_missed_an_erasure(stack, monkeypatch):
+    outage = threading.Event()
+    network = custom_network(outage)
+    proposer = start_log(network)
+    learner = Learner.start(network, 1, [1])
+    proposer.propose("secret")
+    assert learner.value() == "secret"
+    outage.set()
+    monkeypatch.setattr("redpaxos.actors.local_reads.monotonic", lambda: time.monotonic() + 60)
+    with pytest.raises(NotDoneError):
+        learner.value(timeout=0.1)
+
+
+def test_local_reads_at_the_start_of_an_outage_blame_no_acl(stack, monkeypatch, caplog):
+    monkeypatch.setattr("redpaxos.actors.local_reads._CONNECTED_SECONDS", 3600)
     outage = threading.Event()
     network = custom_network(outage)
     proposer = start_log(network)
