@@ -14,7 +14,9 @@ LARGE_PAGE_BYTES = 16 * 1024
 _PROMPT_SECONDS = 0.02
 _LONGEST_LATENCY_SECONDS = 15.0
 # An estimate expires after this many times its own length, so that an old pause does not delay a later retry.
-_LIFETIME_FACTOR = 8
+_LIFETIME_FACTOR = 4
+# An estimate is at most this many times the one before it, and the last answer, so a single outlier has little effect.
+_GROWTH_FACTOR = 4
 _AMBIGUITY_FACTOR = 3
 _MOST_DOUBLINGS = 32
 
@@ -25,15 +27,23 @@ def backoff(first_seconds: float, longest_seconds: float, retry_count: int = 1) 
 
 
 class Latency:
-    """Estimates how long the answers to one kind of request take. The estimate rises at once, and falls gradually."""
+    """Estimates how long the answers to one kind of request take.
 
-    def __init__(self) -> None:
-        self._seconds = 0.0
+    One late answer may be a pause, so it counts only once a later request has confirmed it. One prompt answer ends the
+    estimate. An `is_eager` estimate needs no confirmation, for a long copy in which each retry costs a whole page.
+    """
+
+    def __init__(self, *, is_eager: bool = False) -> None:
         self.expires_at = 0.0
+        self._is_eager = is_eager
+        self._seconds = 0.0
+        # When the first of the recent late answers arrived, and whether a request after that was late too.
+        self._late_at = 0.0
+        self._is_confirmed = False
 
     def timeout(self, now: float) -> float:
-        """Return the wait after which an answer is overdue, or 0 if there was no recent answer."""
-        return 2 * self._seconds if now < self.expires_at else 0.0
+        """Return the wait after which an answer is overdue, or 0 if recent answers were not late."""
+        return 2 * self._seconds if self._is_confirmed and now < self.expires_at else 0.0
 
     def observe(self, first_sent_at: float, last_sent_at: float, now: float) -> None:
         """Record an answer, which may belong to any copy of its request.
@@ -42,9 +52,19 @@ class Latency:
         therefore cannot raise the estimate above a small multiple of the real latency.
         """
         seconds = min(now - first_sent_at, _AMBIGUITY_FACTOR * (now - last_sent_at), _LONGEST_LATENCY_SECONDS)
-        former_seconds = self.timeout(first_sent_at) / 2
-        self._seconds = max(seconds, (seconds + former_seconds) / 2)
-        self.expires_at = now + _LIFETIME_FACTOR * self._seconds if self._seconds > _PROMPT_SECONDS else 0.0
+        if seconds < _PROMPT_SECONDS:
+            self.expires_at = 0.0
+            return
+        if first_sent_at >= self.expires_at:
+            self._seconds = seconds
+            self._late_at = now
+            self._is_confirmed = self._is_eager
+        elif seconds > self._seconds:
+            self._seconds = seconds if self._is_eager else min(seconds, _GROWTH_FACTOR * self._seconds)
+        else:
+            self._seconds = min((seconds + self._seconds) / 2, _GROWTH_FACTOR * seconds)
+        self._is_confirmed |= first_sent_at >= self._late_at
+        self.expires_at = now + _LIFETIME_FACTOR * self._seconds
 
 
 class RetryTimeout:

@@ -37,7 +37,7 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
 )
 from redpaxos.paxos.releases import RESTORE_GATE_RELEASE
-from redpaxos.paxos.retry import LARGE_PAGE_BYTES, RetryTimeout
+from redpaxos.paxos.retry import LARGE_PAGE_BYTES, Latency, RetryTimeout
 from redpaxos.paxos.settings import page_pause
 from redpaxos.paxos.slots.forms import can_be_executed, is_rewritten_by_truncation
 from redpaxos.paxos.slots.reading import learned_page, numbering_of
@@ -91,7 +91,7 @@ class CatchingUpLearner(Learner):
         self._time = context.time
         self._sources = PageSources()
         longest_seconds = _LONGEST_TIMEOUT_FACTOR * context.settings.retry_seconds
-        self._timeout = RetryTimeout(context.settings.fetch_backoff_seconds, longest_seconds)
+        self._timeout = RetryTimeout(context.settings.fetch_backoff_seconds, longest_seconds, Latency(is_eager=True))
         # When the last heartbeat arrived from another node, unless an acceptor has lost that leader since.
         self._heartbeat_at = -inf
         # Whether the last request went to a learner that had just reported the slots, and so is likely to send them.

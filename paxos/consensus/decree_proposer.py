@@ -83,7 +83,8 @@ class DecreeProposer(Proposer):
                 return self._withdraw(message)
             case Chosen():
                 self._note_chosen(message)
-                self._timeout.answered(self._time.seconds)
+                if message.ballot == self.phase.ballot:
+                    self._timeout.answered(self._time.seconds)
                 return self._end()
             case Forget():
                 return self._end()

@@ -144,7 +144,7 @@ class StateTransfer:
         # store, so the records of the previous page must be written first.
         self._is_asking = False
         self._time = context.time
-        self._latency = Latency()
+        self._latency = Latency(is_eager=True)
         # When each member was first and last asked for its next page.
         self._asked_at: dict[str, tuple[float, float]] = {}
         # The acceptor store of each member, on which all replies so far agree.

@@ -26,7 +26,7 @@ from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.replica.executor import skipped_machines
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.retry import LARGE_PAGE_BYTES, RetryTimeout
+from redpaxos.paxos.retry import LARGE_PAGE_BYTES, Latency, RetryTimeout
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotPart
 
@@ -178,7 +178,8 @@ class SnapshotTransfer:
         self._is_answered = True
         self._time = context.time
         # The wait for the next page.
-        self._timeout = RetryTimeout(self._settings.retry_seconds, _MAX_RETRY_FACTOR * self._settings.retry_seconds)
+        seconds = self._settings.retry_seconds
+        self._timeout = RetryTimeout(seconds, _MAX_RETRY_FACTOR * seconds, Latency(is_eager=True))
         # The number of requests since the last response.
         self._unanswered_count = 0
         # Sources that stopped responding or have a corrupt snapshot. They are retried if all others fail.

@@ -7,6 +7,9 @@ from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.retry import RetryTimeout
 from redpaxos.rpc.connection import Connection, Response, topic_of
 
+LEAST_ATTEMPT_COUNT = 3
+"""An extended timeout leaves time for this many attempts, because the slow node may have died since."""
+
 
 class Exchange:
     """Keeps a response that arrives between two attempts, and adapts their timeout to the link.
@@ -37,12 +40,13 @@ class Exchange:
     def __exit__(self, *_: object) -> None:
         self._connection.stop_listening(self._topic, self._receive)
 
-    async def attempt(self, node: str, deadline: float, least_seconds: float = 0.0) -> Response | None:
+    async def attempt(self, node: str, deadline: float, least_seconds: float) -> Response | None:
         """Return the wanted response if it has arrived. Otherwise ask this node once, and return its response."""
         if self._response is not None:
             return self._response
         now = self._connection.loop.now
-        until = min(deadline, now + max(least_seconds, self._timeout.sent(now)))
+        seconds = min(self._timeout.sent(now), (deadline - now) / LEAST_ATTEMPT_COUNT)
+        until = min(deadline, now + max(least_seconds, seconds))
         return await self._connection.ask(node, self._request, until, group=self._group)
 
     def _receive(self, source: str, message: WireMessage) -> None:

@@ -20,7 +20,7 @@ def test_each_retry_doubles_the_total_wait():
 @pytest.mark.parametrize("latency_seconds", [0.4, 0.9, 2.7, 9.6])
 def test_late_answers_soon_need_no_retry(latency_seconds):
     timeout, now = RetryTimeout(0.25, 1), 0
-    for _ in range(4):
+    for _ in range(6):
         answer_at, copies = now + latency_seconds, 0
         while now < answer_at:
             now += timeout.sent(now)
@@ -37,9 +37,26 @@ def test_losing_every_first_copy_does_not_raise_the_timeout():
         timeout.answered(now + 0.26)
 
 
-def test_an_estimate_falls_with_prompt_answers_and_expires_without_any():
+def test_one_pause_delays_no_retry_however_many_requests_it_has_held_up():
+    latency = Latency()
+    for sent_at in (0, 1, 2):
+        latency.observe(sent_at, sent_at, 3)
+    assert latency.timeout(3) == 0
+
+
+def test_an_estimate_ends_with_a_prompt_answer_and_expires_without_any():
     latency = Latency()
     latency.observe(0, 0, 2)
-    assert (latency.timeout(2), latency.timeout(60)) == (4, 0)
-    latency.observe(3, 3, 3)
-    assert latency.timeout(3) == 2
+    latency.observe(2, 2, 4)
+    assert (latency.timeout(4), latency.timeout(12)) == (4, 0)
+    latency.observe(5, 5, 5)
+    assert latency.timeout(5) == 0
+
+
+@pytest.mark.parametrize("durations", [(0.05, 8), (8, 0.05), (0.05, 0.05, 8)])
+def test_a_pause_on_a_distant_link_has_little_effect(durations):
+    latency, now = Latency(), 0
+    for seconds in durations:
+        latency.observe(now, now, now + seconds)
+        now += seconds
+    assert latency.timeout(now) == pytest.approx(0.4)

@@ -20,9 +20,10 @@ def submits_during(rig, tenths, leader):
 def test_a_slow_leader_gets_one_copy_of_a_command_and_its_successor_is_found_as_quickly_as_ever():
     rig = Rig()
     rig.names("n1", "n1")
-    rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
-    assert len(submits_during(rig, 16, "n1")) > 1
-    rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", ()))
+    for _ in range(2):
+        rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
+        assert len(submits_during(rig, 16, "n1")) > 1
+        rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", ()))
     rig.start(rig.engine.carry_out(LOG, "s", Command("s", b"1"), 60.0))
     assert submits_during(rig, 16, "n1") == ["n1"]
     assert submits_during(rig, 3, "n2") == ["n2"]
@@ -32,12 +33,15 @@ def test_a_page_that_arrives_during_the_next_search_is_used_and_extends_the_time
     rig = Rig()
     reads = rig.engine.reads
     reads.prefer("n1")
-    task = rig.start(reads.read_page(LOG, ReadLog(7, 1), LogPage, "", 60.0))
-    rig.wait(3)
-    rig.receive("n1", LogPage(7, (), 1))
-    rig.names("n2", "n2")
-    assert task.take() == ("n1", LogPage(7, (), 1))
-    assert reads.page_seconds == 6
+    for _ in range(2):
+        task = rig.start(reads.read_page(LOG, ReadLog(7, 1), LogPage, "", 60.0))
+        rig.wait(3)
+        rig.receive("n1", LogPage(7, (), 1))
+        rig.names("n2", "n2")
+        assert task.take() == ("n1", LogPage(7, (), 1))
+    rig.start(reads.read_page(LOG, ReadLog(8, 1), LogPage, "", 12.0))
+    rig.sent()
+    assert rig.wait_to_send() == 4, "time is left for other nodes"
 
 
 def test_a_watch_uses_changes_that_arrive_during_the_next_search():
@@ -53,30 +57,37 @@ def test_a_watch_uses_changes_that_arrive_during_the_next_search():
 
 def test_a_repeated_request_adapts_to_late_answers():
     rig, copies = Rig(), []
-    for number in range(2):
+    for number in range(3):
         rig.start(rig.engine.connection.ask("n1", ReadLog(number, 1), rig.now + 60, repeat_seconds=1))
         rig.wait(2.5)
         rig.receive("n1", LogPage(number, (), 1))
         copies.append(len(rig.sent()))
-    assert copies == [3, 1]
+    assert copies == [3, 3, 1]
 
 
 def test_a_session_waits_beyond_its_backoff_for_a_leader_that_was_that_slow():
     rig = located()
     rig.open()
+    for number in (1, 2):
+        rig.wait(4)
+        rig.answer(number)
+        rig.lead()
+        rig.submit(number + 1)
     rig.wait(4)
-    rig.answer(1)
-    rig.lead()
-    rig.submit(2)
-    assert rig.seconds_to_search() > 4
+    assert rig.sent() == []
+    rig.answer(3)
+    rig.submit(4, 5)
+    rig.answer(4)
+    assert rig.seconds_to_search() <= 1, "a prompt answer has ended the long rounds"
 
 
 def test_an_answer_that_names_the_first_attempt_is_late_even_if_it_closely_follows_a_retry():
     rig = Rig()
     rig.names("n1", "n1")
-    rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
-    ((_, first),) = rig.sent()
-    assert submits_during(rig, 3, "n1") == ["n1"]
-    rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", (first.attempt,)))
+    for _ in range(2):
+        rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
+        ((_, first),) = rig.sent()
+        assert submits_during(rig, 3, "n1") == ["n1"]
+        rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", (first.attempt,)))
     rig.start(rig.engine.carry_out(LOG, "s", Command("s", b"1"), 60.0))
     assert submits_during(rig, 5, "n1") == ["n1"]

@@ -35,23 +35,38 @@ class ResendTimer:
         self._round_seconds = settings.first_resend_seconds
         self._latency = Latency()
         self._started_at = 0.0
-        # When the first of the rounds without any response began; None after a response.
-        self.silent_since: float | None = None
+        # Since when the next response is awaited. None unless that response or a recent one was late.
+        self.timed_since: float | None = None
 
     def start(self) -> None:
         """Begin a round, unless one is running."""
         if self.timer is None:
             self.has_progressed = False
             self.round += 1
-            self._started_at = self._loop.now
-            self.timer = self._loop.at(self._started_at + self._round_seconds, self._on_due)
+            now = self._loop.now
+            self._started_at = now
+            seconds = self._round_seconds
+            if now < self._latency.expires_at:
+                self._begin_timing()
+                seconds = max(seconds, self._latency.timeout(now))
+            self.timer = self._loop.at(now + seconds, self._on_due)
 
-    def end_silence(self, since: float) -> None:
-        """Give the next rounds as much time as a late response has needed, even beyond the limit of the backoff."""
+    def end_timing(self, since: float, *, is_idle: bool) -> None:
+        """Learn from the response that was timed. End a round that was extended, unless it is still needed."""
         now = self._loop.now
-        self.silent_since = None
+        self.timed_since = None
+        was_extended = self._latency.timeout(self._started_at) > self._round_seconds
         self._latency.observe(since, self._started_at, now)
-        self._round_seconds = max(self._round_seconds, self._latency.timeout(now))
+        is_late = now < self._latency.expires_at
+        if is_idle and (is_late or was_extended):
+            self.stop()
+        elif was_extended and not is_late:
+            self.stop()
+            self.start()
+
+    def _begin_timing(self) -> None:
+        if self.timed_since is None:
+            self.timed_since = self._started_at
 
     def stop(self) -> None:
         """Cancel the round that is running, if there is one."""
@@ -68,14 +83,13 @@ class ResendTimer:
         late = [pending for pending in unanswered if pending.resend_round < self.round]
         was_answer_due = bool(late) or is_opening
         is_leader_silent = was_answer_due and not self.has_progressed
-        if is_leader_silent and self.silent_since is None:
-            self.silent_since = self._started_at
+        if is_leader_silent:
+            self._begin_timing()
         # If a later operation has a response, the late ones were lost. Otherwise they may be in the leader's queue.
         may_be_queued = bool(late) and late[-1].number > self.last_answered
         if may_be_queued or is_leader_silent:
             # Back off, because each resend makes that queue longer: an operation sent twice is logged twice.
-            longest_seconds = max(self._settings.last_resend_seconds, self._latency.timeout(self._loop.now))
-            self._round_seconds = backoff(self._round_seconds, longest_seconds)
+            self._round_seconds = backoff(self._round_seconds, self._settings.last_resend_seconds)
         else:
             # The leader keeps up, so the rounds get shorter again, by a quarter each time.
             self._round_seconds = max(0.75 * self._round_seconds, self._settings.first_resend_seconds)

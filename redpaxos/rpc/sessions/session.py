@@ -343,8 +343,6 @@ class ClientSession:
     def handle_results(self, message: Results) -> None:
         """Finish the operations that have a result, and send those that now fit the window."""
         self._refusal = ""
-        if self._resending.silent_since is not None:
-            self._resending.end_silence(self._resending.silent_since)
         expired: set[int] = set()
         for result in message.results:
             if result.kind is _OPENED:
@@ -359,6 +357,9 @@ class ClientSession:
                 self._end_answered(result)
         if expired:
             self._note_ended(expired)
+        resending = self._resending
+        if resending.timed_since is not None and resending.has_progressed:
+            resending.end_timing(resending.timed_since, is_idle=not (self._backlog.unanswered or self._nonce))
         if self._backlog.waiting:
             self._flush()
 

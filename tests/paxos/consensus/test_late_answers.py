@@ -56,23 +56,29 @@ def test_a_leader_resends_only_after_a_whole_timeout_without_progress(proposer, 
     assert [send.message.slot for send in proposer.handle("p1", Expired(RETRY)).send] == [1, 2]
 
 
-@pytest.mark.parametrize(("answer_milliseconds", "next_timeout"), [(1, 0.25), (900, 3.8)])
-def test_a_leader_keeps_a_long_timeout_only_if_the_answer_was_late(proposer, time, answer_milliseconds, next_timeout):
+@pytest.mark.parametrize(("answer_milliseconds", "next_timeout"), [(1, 0.25), (900, 2.8)])
+def test_a_leader_keeps_a_long_timeout_only_if_answers_stay_late(proposer, time, answer_milliseconds, next_timeout):
     for milliseconds in (250, 500, 1000):
         time.milliseconds = milliseconds
         assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == time.seconds
     time.milliseconds += answer_milliseconds
-    assert started(proposer.handle("p1", Chosen(0, FIRST, VALUE)))[RETRY].after_seconds == next_timeout
+    assert started(proposer.handle("p1", Chosen(0, FIRST, VALUE)))[RETRY].after_seconds == 0.25
+    time.milliseconds += answer_milliseconds
+    proposer.handle("p1", Chosen(1, FIRST, VALUE))
+    assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == pytest.approx(next_timeout)
 
 
-def test_a_decree_waits_as_long_as_the_previous_one_needed(time):
+@pytest.mark.parametrize(("winner", "next_timeout"), [(FIRST, 0.8), (Ballot(2, "p2"), 0.25)])
+def test_a_decree_waits_as_long_as_this_proposers_previous_one_needed(time, winner, next_timeout):
     shared = context(time=time)
     first, second = (DecreeProposer(f"decree:{name}", shared, empty_store()) for name in "ab")
     first.handle("p1", Propose((BLUE,)))
     time.milliseconds = 400
     for acceptor in ("a1", "a2"):
         first.handle(acceptor, Promise(FIRST, 0, END_SLOT, ()))
-    assert started(second.handle("p1", Propose((BLUE,))))[RETRY].after_seconds == 0.8
+    time.milliseconds = 800
+    first.handle("p1", Chosen(0, winner, VALUE))
+    assert started(second.handle("p1", Propose((BLUE,))))[RETRY].after_seconds == next_timeout
 
 
 def test_a_learner_waits_for_a_page_that_holds_up_the_heartbeats(learner, time):
