@@ -294,5 +294,6 @@ class LogProposer(Proposer):
         """Advance past a slot that was chosen on the fast path. `clock` is the log's clock after that slot."""
         self.next_slot = slot + 1
         self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a fast path.
+        self._progressed_at = self._time.milliseconds
         self._executed_clock = clock
         self.clock = max(self.clock, clock)
