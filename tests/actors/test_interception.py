@@ -2,6 +2,7 @@
 
 import threading
 from functools import partial
+from queue import SimpleQueue
 
 import pytest
 from msgspec.structs import replace
@@ -17,6 +18,7 @@ from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.local import Suspected
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Nack, Prepare, Promise, Vote
 from tests.event_loop.stage import Stage
+from tests.helpers.inbox import wait_until
 
 BALLOT = Ballot(1, "n2")
 HIGHER = Ballot(2, "n2")
@@ -76,3 +78,55 @@ def test_a_queued_copy_that_will_be_discarded_does_not_keep_out_the_next(interce
         receipt.deliver()
     stage.drain()
     assert stage.said.count(Accepted(BALLOT, 5, 5)) == 1
+
+
+@pytest.fixture
+def start_actor(interceptor, monkeypatch):
+    """Yield a function that starts the actor's thread. A cycle that waits for it in vain makes the test time out."""
+    monkeypatch.setattr("redpaxos.actors.interception._HANDOVER_SECONDS", 3600)
+    stopped = threading.Event()
+    threads = []
+
+    def receive(on_receive):
+        while message := interceptor.inbox.next_paxos_message(stopped.is_set):
+            on_receive(receipt_of(message), stopped)
+
+    def start(on_receive):
+        threads.append(threading.Thread(target=receive, args=(on_receive,)))
+        threads[0].start()
+        wait_until(interceptor.inbox.is_idle, "the actor waits for a message", 60)
+
+    yield start
+    stopped.set()
+    interceptor.inbox.wake()
+    threads[0].join()
+
+
+def test_messages_that_are_passed_on_immediately_are_answered_in_the_same_cycle(interceptor, start_actor):
+    stage = new_stage(interceptor)
+    start_actor(lambda receipt, _: receipt.deliver())
+    stage.put("n2", ACCEPT, replace(ACCEPT, slot=6))
+    stage.actor.run()
+    assert Accepted(BALLOT, 5, 6) in stage.said
+    assert not stage.mailbox.is_due
+
+
+def test_a_cycle_waits_neither_for_work_after_the_handover_nor_for_a_busy_actor(interceptor, start_actor):
+    stage = new_stage(interceptor)
+    start_actor(lambda receipt, stopped: (receipt.deliver(), stopped.wait()))
+    stage.play("n2", ACCEPT)
+    stage.play("n2", replace(ACCEPT, slot=6))
+    assert [message for message in stage.said if isinstance(message, Accepted)] == [Accepted(BALLOT, 5, 5)]
+
+
+@pytest.mark.parametrize("blocks", [False, True])
+def test_a_held_message_lets_its_cycle_end_and_starts_another_later(interceptor, start_actor, monkeypatch, blocks):
+    stage, held = new_stage(interceptor), SimpleQueue()
+    if blocks:
+        monkeypatch.setattr("redpaxos.actors.interception._HANDOVER_SECONDS", 0.001)
+    start_actor(lambda receipt, stopped: (held.put(receipt), blocks and stopped.wait()))
+    stage.play("n2", ACCEPT)
+    held.get(timeout=60).deliver()
+    assert stage.mailbox.is_due
+    stage.actor.run()
+    assert Accepted(BALLOT, 5, 5) in stage.said

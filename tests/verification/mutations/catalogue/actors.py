@@ -15,7 +15,7 @@ MUTANTS = (
     ),
     Mutant(
         "an actor's delayed promise counts although its sender was suspected meanwhile",
-        "_DivertingCycle._handle",
+        "_DivertingCycle._dispatch_returned",
         "suspicion_count != self._suspicions[source]",
         "False",
         "no response of a stale store counts",
