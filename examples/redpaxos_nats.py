@@ -42,7 +42,8 @@ class Transport:
     async def _run(self, url, connected):
         options = {"allow_reconnect": False, "max_reconnect_attempts": 1, "reconnect_time_wait": 0}
         try:
-            await self.client.connect(url, error_cb=self._note_error, **options)
+            # Without flush_timeout, a publish waits forever if the broker dies while the buffer is full.
+            await self.client.connect(url, flush_timeout=2, error_cb=self._note_error, **options)
         except Exception as error:
             connected.set_exception(self.error or error)
         else:

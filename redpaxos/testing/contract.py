@@ -267,9 +267,11 @@ class TransportContract:
         self, make: MakeTransport, caplog: pytest.LogCaptureFixture
     ) -> None:
         inbox = Inbox()
+        raising = Inbox()
         transport = make()
 
         def raise_always(channel: str, payload: bytes) -> None:
+            raising.deliver(channel, payload)
             raise ZeroDivisionError
 
         transport.subscribe("bad", raise_always)
@@ -277,6 +279,7 @@ class TransportContract:
         transport.publish("bad", b"1")
         transport.publish("bad", b"2")
         inbox.wait_for(2)
+        raising.wait_for(2)  # Subscriptions may be served in any order. By now the first error is logged.
         assert "a subscriber of 'bad' raised" in caplog.text
 
     def test_nothing_is_delivered_after_close(self, make: MakeTransport) -> None:

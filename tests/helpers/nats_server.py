@@ -5,7 +5,7 @@ from pathlib import Path
 
 from redpaxos.cli.demo.redis_server import start_child
 from tests.helpers.cluster import Cluster, eventually
-from tests.helpers.servers import free_port
+from tests.helpers.servers import free_port, freeze
 
 EXAMPLES = Path(__file__).resolve().parents[2] / "examples"
 
@@ -26,6 +26,10 @@ class NatsServer:
         with (self._directory / "nats.txt").open("ab") as log:
             self._process = start_child(command, log.fileno())
         eventually(self._is_listening)
+
+    def freeze(self):
+        """Suspend the server, whose connections stay open."""
+        freeze(self._process.pid)
 
     def close(self):
         """Kill the server."""

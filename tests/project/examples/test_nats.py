@@ -1,6 +1,7 @@
 """examples/redpaxos_nats.py on a real nats-server. nats-py is imported late, because `make test` lacks it."""
 
 import asyncio
+import gc
 import json
 import shlex
 import shutil
@@ -16,6 +17,7 @@ import pytest
 import redpaxos
 from redpaxos.paxos.settings import Settings
 from redpaxos.testing.contract import TransportContract
+from redpaxos.testing.deadlines import run_within
 from tests.helpers.cluster import ACTORS, DEADLINE_SECONDS, Cluster, eventually
 from tests.helpers.nats_server import NatsServer
 from tests.helpers.servers import free_port
@@ -161,6 +163,20 @@ def test_six_actors_survive_three_minutes_without_their_broker(actors, broker):
     assert actors.ask(id="2", value="after")["revision"] == 2
     actors.await_probes(200)
     assert [entry["value"] for entry in actors.ask(read=1)["entries"]] == ["before", "after"]
+
+
+def test_an_instance_closes_after_its_broker_has_died_with_full_buffers(broker):
+    broker.start()
+    transport = import_module("redpaxos_nats").Transport(broker.url)
+    broker.freeze()
+    for _ in range(64):
+        transport.publish("news", bytes(NATS_LIMIT_BYTES))
+    eventually(lambda: "flush timeout" in str(transport.error))
+    broker.close()
+    run_within(DEADLINE_SECONDS, [transport.close])
+    assert not transport.thread.is_alive()
+    transport = None
+    gc.collect()  # asyncio logs nats-py's failed task when it is freed, which must not happen in another test.
 
 
 def test_doctor_tells_a_right_password_from_a_wrong_one_and_shows_neither(broker):
