@@ -8,7 +8,7 @@ import copy
 import json
 from collections.abc import Callable, Hashable
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from decimal import Decimal
 from typing import TYPE_CHECKING, Any, NamedTuple, Self, assert_never
 
@@ -29,14 +29,6 @@ class Receipt(NamedTuple):
     size_bytes: int
     deliver: Callable[[], None]
     original: WirePaxos
-
-
-@dataclass(slots=True, unsafe_hash=True)
-class _Content:
-    """A message with values. They are compared but not hashed, because they may be large."""
-
-    header: Hashable
-    values: object = field(hash=False)
 
 
 class _Receivable:
@@ -253,7 +245,7 @@ def content_of(original: WirePaxos) -> Hashable:
     """
     match original:
         case wire.Accept() | wire.Decided():
-            return _Content((type(original), original.ballot, original.slot), original.value)
+            return type(original), original.ballot, original.slot, original.value
         case wire.Accepted() | wire.Prepare() | wire.Promise() | wire.Nack():
             return original
         case _:
