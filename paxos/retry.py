@@ -11,7 +11,7 @@ LARGE_PAGE_BYTES = 16 * 1024
 """A useless page of this size may have delayed the awaited one, whose wait then starts again."""
 
 # A lower latency is not worth remembering, because it would extend no timeout.
-_PROMPT_SECONDS = 0.02
+PROMPT_SECONDS = 0.02
 _LONGEST_LATENCY_SECONDS = 15.0
 # An estimate expires after this many times its own length, so that an old pause does not delay a later retry.
 _LIFETIME_FACTOR = 4
@@ -52,8 +52,10 @@ class Latency:
         therefore cannot raise the estimate above a small multiple of the real latency.
         """
         seconds = min(now - first_sent_at, _AMBIGUITY_FACTOR * (now - last_sent_at), _LONGEST_LATENCY_SECONDS)
-        if seconds < _PROMPT_SECONDS:
-            self.expires_at = 0.0
+        if seconds < PROMPT_SECONDS:
+            # After a retry, this may still be the late answer to an earlier copy.
+            if first_sent_at == last_sent_at:
+                self.expires_at = 0.0
             return
         if first_sent_at >= self.expires_at:
             self._seconds = seconds

@@ -255,10 +255,14 @@ class LogProposer(Proposer):
         return super()._become_idle()
 
     def _end_timeout(self) -> Effects:
-        """Learn from the first slot since the retry timer started. A long timer must not delay the next retry."""
+        """Learn from the first slot since the retry timer started.
+
+        Unless answers are prompt, the timer starts again. It then times a whole slot, with the current timeout.
+        """
         was_extended = self._timeout.seconds > self._settings.retry_seconds
         self._timeout.answered(self._time.seconds)
-        if not was_extended or not isinstance(self.phase, Leading):
+        is_late = self._time.seconds < self._timeout.latency.expires_at
+        if not (was_extended or is_late) or not isinstance(self.phase, Leading):
             return NOTHING
         self._is_retrying = False
         return Effects(timers=self._keep_retrying(self.phase))

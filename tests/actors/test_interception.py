@@ -94,7 +94,7 @@ def start_actor(interceptor, monkeypatch):
     def start(on_receive):
         threads.append(threading.Thread(target=receive, args=(on_receive,)))
         threads[0].start()
-        wait_until(interceptor.inbox.is_idle, "the actor waits for a message", 60)
+        wait_until(lambda: interceptor.inbox.activity().is_reading, "the actor waits for a message", 60)
 
     yield start
     stopped.set()

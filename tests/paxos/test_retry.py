@@ -49,6 +49,8 @@ def test_an_estimate_ends_with_a_prompt_answer_and_expires_without_any():
     latency.observe(0, 0, 2)
     latency.observe(2, 2, 4)
     assert (latency.timeout(4), latency.timeout(12)) == (4, 0)
+    latency.observe(4, 5, 5)
+    assert latency.timeout(5) == 4, "that answer may belong to the first copy"
     latency.observe(5, 5, 5)
     assert latency.timeout(5) == 0
 

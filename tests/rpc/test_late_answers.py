@@ -91,3 +91,12 @@ def test_an_answer_that_names_the_first_attempt_is_late_even_if_it_closely_follo
         rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", (first.attempt,)))
     rig.start(rig.engine.carry_out(LOG, "s", Command("s", b"1"), 60.0))
     assert submits_during(rig, 5, "n1") == ["n1"]
+
+
+def test_a_session_resends_nothing_while_late_results_arrive_in_order():
+    rig = located()
+    rig.open()
+    rig.submit(2, 3, 4, 5)
+    rig.wait(0.2)
+    for number in range(1, 6):
+        assert rig.after(0.2) + rig.answer(number) == []

@@ -7,7 +7,7 @@ round. Rounds get longer while the leader is slow, and shorter while it responds
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from redpaxos.paxos.retry import Latency, backoff
+from redpaxos.paxos.retry import PROMPT_SECONDS, Latency, backoff
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.rpc.loop import Loop, Timer, cancel_timer
 from redpaxos.rpc.sessions.backlog import PendingOperation
@@ -26,9 +26,10 @@ class ResendTimer:
     def __init__(self, loop: Loop, settings: CallSettings, on_due: Callable[[], object]) -> None:
         self.timer: Timer | None = None  # None between rounds.
         self.round = 0  # The number of the latest round. An operation records the round in which it was sent.
-        # The session sets these two on each response.
+        # The session sets these three on each response.
         self.has_progressed = False  # Whether the leader has responded in this round.
         self.last_answered = 0  # The highest operation number that has a response.
+        self.answered_at = 0.0
         self._loop = loop
         self._settings = settings
         self._on_due = on_due
@@ -93,4 +94,8 @@ class ResendTimer:
         else:
             # The leader keeps up, so the rounds get shorter again, by a quarter each time.
             self._round_seconds = max(0.75 * self._round_seconds, self._settings.first_resend_seconds)
+        # Late responses that arrive in order show that a slow link or leader is working through these operations.
+        is_draining = self.answered_at > self._started_at + PROMPT_SECONDS
+        if is_draining and late and late[0].number > self.last_answered:
+            late = []
         return EndedRound(late, is_leader_silent)

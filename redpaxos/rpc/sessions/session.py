@@ -375,6 +375,7 @@ class ClientSession:
                 continue  # The operation has already finished, through an earlier response or a timeout.
             self._refusal_count = 0
             resending.has_progressed = True
+            resending.answered_at = self._loop.now
             if number > resending.last_answered:  # noqa: PLR1730 - max() would be a call for each operation.
                 resending.last_answered = number
             if pending.is_internal:  # Any response to a keep-alive confirms the session, and unblocks operations.

@@ -47,12 +47,12 @@ def votes(learner, slot):
 
 
 def test_a_leader_resends_only_after_a_whole_timeout_without_progress(proposer, time):
-    time.milliseconds = 100
+    time.milliseconds = 10
     proposer.handle("p1", Chosen(0, FIRST, VALUE))
     time.milliseconds = 250
     waiting = proposer.handle("p1", Expired(RETRY))
-    assert (waiting.send, started(waiting)[RETRY].after_seconds) == ((), pytest.approx(0.1))
-    time.milliseconds = 350
+    assert (waiting.send, started(waiting)[RETRY].after_seconds) == ((), pytest.approx(0.01))
+    time.milliseconds = 260
     assert [send.message.slot for send in proposer.handle("p1", Expired(RETRY)).send] == [1, 2]
 
 
