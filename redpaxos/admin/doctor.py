@@ -306,15 +306,15 @@ def _role(facts: dict[str, str]) -> Finding:
 
 
 def _connections(facts: dict[str, str]) -> Finding:
-    """Check that the server has enough free connections for six actors or three nodes, and a client."""
+    """Check that the server has enough free connections for three nodes and a client. The text also covers actors."""
     limit = _number(facts, "maxclients")
     used = _number(facts, "connected_clients")
     actors = f"six actors need {_ACTOR_CONNECTION_COUNT} (4 per acceptor, 6 per proposer or learner)"
-    need = f"{actors}, three nodes need {_CONNECTION_COUNT}, and each client 2"
+    need = f"three nodes need {_CONNECTION_COUNT}, and each client 2; {actors}"
     if limit is None or used is None:
         return Finding("connections", "unknown", f"{_NOT_REPORTED}; {need}")
     free = limit - used + 1  # This check uses one connection itself.
-    if free < _ACTOR_CONNECTION_COUNT + 2:  # With one client.
+    if free < _CONNECTION_COUNT + 2:  # Three nodes and one client.
         return Finding("connections", "warning", f"{free} of {limit} are free, but {need}; raise maxclients")
     return Finding("connections", "ok", f"{free} of {limit} are free; {need}")
 

@@ -124,7 +124,7 @@ def test_credentials_that_are_missing_wrong_or_from_a_command_are_reported(serve
         (("--rename-command", "SUBSCRIBE", ""), "commands", "failed: SUBSCRIBE"),
         (("--rename-command", "CONFIG", ""), "buffer", "unknown"),
         (("--maxclients", "10"), "connections", "warning"),
-        (("--maxclients", "29"), "connections", "warning"),
+        (("--maxclients", "20"), "connections", "ok: "),
         (("--maxmemory", "1"), "memory", "warning"),
         (
             ("--client-output-buffer-limit", "pubsub", "1mb", "0", "0"),
