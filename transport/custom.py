@@ -18,7 +18,7 @@ from typing import Protocol, TypeAlias, cast
 from redpaxos.support.signatures import signature_of
 from redpaxos.transport.base import Deliver, Transport, TransportClosedError, TransportError, TransportUrlError
 from redpaxos.transport.channel_names import decode_name, matches
-from redpaxos.transport.pieces import Joiner, SizeCheck, limit_faults, split
+from redpaxos.transport.pieces import MIN_LIMIT_BYTES, Joiner, can_split, split
 
 _log = logging.getLogger(__name__)
 # Holds each thread's deferred deliveries; see _delivering_afterwards().
@@ -77,7 +77,7 @@ def completed(transport: PubSub) -> Transport:
 
     Raises IncompleteTransportError.
     """
-    if faults := [*method_faults(transport), *limit_faults(_declared_limit(transport))]:
+    if faults := list(method_faults(transport)):
         raise IncompleteTransportError(f"{type(transport).__name__} is not a transport: {'; '.join(faults)}")
     return cast(Transport, transport) if hasattr(transport, "publish_together") else _Completed(transport)
 
@@ -97,11 +97,13 @@ def open_own(given: OwnTransport) -> Transport:
     return completed(given())
 
 
-def _declared_limit(transport: object) -> int | None:
-    """Return `max_payload_bytes`, unless a transport for a release before 0.12 evidently has its own use for it."""
-    limit = getattr(transport, "max_payload_bytes", None)
-    is_limit = isinstance(limit, int) and limit > 0
-    return limit if is_limit and not hasattr(transport, "publish_together") else None
+def _declared_limit(transport: object) -> int:
+    """Return a valid `max_payload_bytes`, or 0. A transport from before 0.12 may have its own use for that name."""
+    try:
+        limit = getattr(transport, "max_payload_bytes", None)
+    except Exception:
+        return 0
+    return limit if isinstance(limit, int) and limit >= MIN_LIMIT_BYTES else 0
 
 
 def method_faults(transport: object, *, is_unbound: bool = False) -> Iterator[str]:
@@ -133,8 +135,7 @@ class _Completed:
 
     def __init__(self, transport: PubSub) -> None:
         self._transport = transport
-        self._limit_bytes = _declared_limit(transport) or 0
-        self._sizes = SizeCheck()
+        self._limit_bytes = _declared_limit(transport)
         self._joiner = Joiner()
         # Two locks, because a subscribe() may wait for the thread that delivers.
         self._calling = threading.RLock()
@@ -148,11 +149,10 @@ class _Completed:
             self._transport.subscribe(channel, partial(self._receive, channel, self._joiner.joining(deliver)))
 
     def publish(self, channel: str, payload: bytes) -> None:
-        error = self._sizes.rejection(channel, payload, self._limit_bytes) if self._limit_bytes else None
-        if error is not None:
-            raise error
+        # What cannot be split is passed on whole, because the PubSub may have its own way to send it.
+        limit_bytes = self._limit_bytes if can_split(channel, payload) else 0
         with self._call("publish"):
-            for piece in split(payload, self._limit_bytes):
+            for piece in split(payload, limit_bytes):
                 self._transport.publish(channel, piece)
 
     def declared_limit(self) -> int:

@@ -48,6 +48,11 @@ def split(payload: bytes, limit_bytes: int) -> Iterator[bytes]:
         yield _HEADER.pack(_MARK, frame_id, index, len(starts)) + payload[start : start + starts.step]
 
 
+def can_split(channel: str, payload: bytes) -> bool:
+    """Return whether the receivers would join the pieces of this payload."""
+    return _is_internal(channel) and len(payload) <= MAX_PAYLOAD_BYTES
+
+
 def _is_internal(channel: str) -> bool:
     """Return whether only redpaxos reads this channel. A JSON channel has no brace before the cluster's name."""
     return channel.startswith("redpaxos:{")
@@ -63,7 +68,7 @@ class SizeCheck:
     def rejection(self, channel: str, payload: bytes, limit_bytes: int) -> PayloadTooLargeError | None:
         """Return the error for such a payload, or None if it can be sent."""
         size = len(payload)
-        if size <= limit_bytes or (_is_internal(channel) and size <= MAX_PAYLOAD_BYTES):
+        if size <= limit_bytes or can_split(channel, payload):
             return None
         limit = (
             f"the limit is {MAX_PAYLOAD_BYTES}" if size > MAX_PAYLOAD_BYTES else f"max_payload_bytes is {limit_bytes}"

@@ -10,7 +10,7 @@ from typing import TypeVar
 import pytest
 
 from redpaxos.channels.names import Channels
-from redpaxos.testing.deadlines import run_within
+from redpaxos.testing.deadlines import interrupted_after, run_within
 from redpaxos.testing.inbox import DEADLINE_SECONDS, Inbox
 from redpaxos.transport.base import Transport, TransportClosedError, TransportError, limit_of
 from redpaxos.transport.custom import OwnTransport, open_own
@@ -34,7 +34,8 @@ def _with_deadlines(tests: _Class) -> _Class:
     def bounded(test: Callable[..., None]) -> Callable[..., None]:
         @wraps(test)
         def run(*arguments: object, **fixtures: object) -> None:
-            run_within(4 * DEADLINE_SECONDS, [partial(test, *arguments, **fixtures)])
+            with interrupted_after(4 * DEADLINE_SECONDS):
+                test(*arguments, **fixtures)
 
         return run
 
@@ -64,7 +65,7 @@ class TransportContract:
 
         def open_one() -> Transport:
             transport = open_own(open_transport)
-            opened.callback(run_within, DEADLINE_SECONDS, [transport.close])
+            opened.callback(interrupted_after(DEADLINE_SECONDS)(transport.close))
             return transport
 
         with ExitStack() as opened:
@@ -79,7 +80,8 @@ class TransportContract:
         payload = Random(0).randbytes(LARGE_FRAME_BYTES)  # Compression must not hide a limit.
         advice = "set the transport's max_payload_bytes to the largest payload that its broker carries"
         try:
-            run_within(2 * DEADLINE_SECONDS, [partial(sender.publish, channels.outgoing("n2", "n1"), payload)])
+            with interrupted_after(2 * DEADLINE_SECONDS):
+                sender.publish(channels.outgoing("n2", "n1"), payload)
             is_unaltered = inbox.wait_for(1, DEADLINE_SECONDS)[0][1] == payload
         except (AssertionError, TransportError) as error:
             raise AssertionError(f"a frame of {len(payload):,} bytes did not arrive: {advice}") from error
@@ -294,7 +296,7 @@ class TransportContract:
             for _ in range(500):
                 staying.publish("late", b"x")
 
-        flood = threading.Thread(target=publish_often)
+        flood = threading.Thread(target=publish_often, daemon=True)
         flood.start()
         inbox.wait_for(1)
         leaving.close()

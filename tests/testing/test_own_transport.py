@@ -240,7 +240,8 @@ class TestDeclaredLimit(TransportContract):
 
 @pytest.mark.parametrize("fault", ["drops", "raises", "truncates", "blocks"])
 def test_the_contract_names_an_undeclared_limit(monkeypatch, request, fault):
-    monkeypatch.setattr("redpaxos.testing.contract.DEADLINE_SECONDS", 0.05)
+    if fault in ("drops", "blocks"):
+        monkeypatch.setattr("redpaxos.testing.contract.DEADLINE_SECONDS", 0.05)
     released = threading.Event()
     request.addfinalizer(released.set)
     subscribers = []
@@ -265,8 +266,36 @@ def test_the_contract_fails_instead_of_hanging(monkeypatch, request):
         TransportContract().test_a_publisher_hears_itself(released.wait)
 
 
-def test_a_tiny_limit_is_rejected():
-    bus = Bus([])
-    bus.max_payload_bytes = 32
-    with pytest.raises(TransportError, match="at least 1024, found 32"):
-        completed(bus)
+class TestThreadAffinity(TransportContract):
+    """A transport may use the test's event loop, signal handlers or SQLite connection."""
+
+    @pytest.fixture
+    def open_transport(self):
+        threads = set()
+
+        class Affine(Bus):
+            def __init__(self, subscribers):
+                super().__init__(subscribers)
+                threads.add(threading.current_thread())
+
+            def close(self):
+                threads.add(threading.current_thread())
+
+        yield partial(Affine, [])
+        assert threads == {threading.current_thread()}
+
+
+@pytest.mark.parametrize("value", [512, True, -1, "1mb", 2000.0, property(lambda _: 1 / 0)])
+def test_a_transport_may_have_its_own_use_for_the_name_of_the_limit(value):
+    sent = []
+    bus = type("Older", (Bus,), {"max_payload_bytes": value})([lambda _, payload: sent.append(payload)])
+    completed(bus).publish("redpaxos:{own}:n1", bytes(5000))
+    assert sent == [bytes(5000)]
+
+
+def test_a_given_transport_still_gets_a_json_message_above_its_limit():
+    sent = []
+    bus = Bus([lambda _, payload: sent.append(payload)])
+    bus.max_payload_bytes = 1400
+    completed(bus).publish("redpaxos:own:reply:me", bytes(5000))
+    assert sent == [bytes(5000)]
