@@ -81,14 +81,15 @@ class PluginTransport:
         with self._lock:
             if self._problem:
                 raise TransportDownError(self.stats().problem)
-            limit_bytes = self.declared_limit() or MAX_PAYLOAD_BYTES
-            accepted = []
-            for channel, payload in frames:
-                if error := self._sizes.rejection(channel, payload, limit_bytes):
-                    failure = error
-                else:
-                    accepted.append((channel, payload))
-            if not self._connection.publish(accepted):
+            connection = self._connection
+        accepted = []
+        for channel, payload in frames:  # A rejection is logged, so this does not hold the lock.
+            if error := self._sizes.rejection(channel, payload, connection.limit_bytes or MAX_PAYLOAD_BYTES):
+                failure = error
+            else:
+                accepted.append((channel, payload))
+        with self._lock:
+            if not connection.publish(accepted):
                 raise TransportDownError(f"the queue for {self._plugin.name} is full; the broker is too slow")
         if failure is not None:
             raise failure
@@ -141,10 +142,16 @@ class PluginTransport:
         self._tried.set()
 
     def _note_problem(self, problem: str) -> None:
-        """Record why there is no connection, and log that unless it is unchanged. The caller holds `_lock`."""
-        if problem != self._problem:
+        """Update and log why there is no connection, unless that is unchanged or an echo has just arrived."""
+        with self._lock:
+            if self._problem in ("", problem):
+                return
             self._problem = problem
-            _log.warning("%s: %s; retrying", self._plugin.name, problem, extra={"event": "redis_unreachable"})
+        self._log_problem(problem)
+
+    def _log_problem(self, problem: str) -> None:
+        """The caller must not hold `_lock`, because a log handler may block."""
+        _log.warning("%s: %s; retrying", self._plugin.name, problem, extra={"event": "redis_unreachable"})
 
     def _supervise(self) -> None:
         backoff = Backoff()
@@ -156,8 +163,7 @@ class PluginTransport:
                 blocked.append(self._connection)
             else:
                 problem = f"{len(blocked)} instances are blocked, the oldest in {blocked[0].current_call}"
-                with self._lock:
-                    self._note_problem(f"{problem}; give that call a timeout, and restart this process")
+                self._note_problem(f"{problem}; give that call a timeout, and restart this process")
             self._closed.wait(backoff.next_delay(SYSTEM_RANDOM.random()))
 
     def _run_connection(self, backoff: Backoff) -> None:
@@ -183,7 +189,10 @@ class PluginTransport:
             if not self._problem:
                 self._loss = problem
                 backoff.reset()
-            self._note_problem(problem)
+            is_new = problem != self._problem
+            self._problem = problem
+        if is_new:
+            self._log_problem(problem)
         self._tried.set()
 
     def _await_constructor(self, connection: Connection) -> str:
@@ -194,9 +203,8 @@ class PluginTransport:
             waited_seconds += BEAT_SECONDS
             if waited_seconds >= CONNECT_SECONDS:
                 return problem
-            with self._lock:
-                if self._problem and waited_seconds >= SILENCE_SECONDS:
-                    self._note_problem(problem)
+            if waited_seconds >= SILENCE_SECONDS:
+                self._note_problem(problem)
         return ""
 
     def _await_failure(self, connection: Connection) -> str:

@@ -1,12 +1,14 @@
 """redpaxos keeps a plug-in connected, whichever of its calls raises or blocks."""
 
 import os
+import threading
 from contextlib import suppress
 
 import pytest
 
 from redpaxos.testing.contract import TransportContract
-from redpaxos.testing.inbox import Inbox
+from redpaxos.testing.deadlines import run_within
+from redpaxos.testing.inbox import DEADLINE_SECONDS, Inbox
 from redpaxos.transport.base import PayloadTooLargeError, TransportClosedError, TransportDownError
 from redpaxos.transport.plugins import connection, supervised
 from tests.helpers.cluster import eventually
@@ -97,6 +99,24 @@ def test_close_returns_during_a_blocked_call_and_the_queue_is_still_sent(broker,
     transport.close()
     broker.released.set()
     assert len(inbox.wait_for(100)) == 100
+
+
+@pytest.mark.usefixtures("short_timeouts")
+def test_close_returns_while_the_log_of_an_outage_is_blocked(broker, connect, monkeypatch):
+    is_logging = threading.Event()
+
+    def block(*_, **__):
+        is_logging.set()
+        broker.released.wait()
+
+    transport = connect()
+    monkeypatch.setattr("redpaxos.transport.plugins.supervised._log.warning", block)
+    broker.raising = "publish"
+    try:
+        eventually(is_logging.is_set)
+        run_within(DEADLINE_SECONDS, [transport.close])
+    finally:
+        broker.released.set()
 
 
 def test_the_queue_is_bounded(broker, connect):
