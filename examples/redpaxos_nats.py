@@ -11,6 +11,7 @@ from contextlib import suppress
 import nats
 
 SWAP = str.maketrans(":.*", ".:>")
+BACKLOG_BYTES = 64 * 1024 * 1024
 
 
 class Transport:
@@ -19,6 +20,7 @@ class Transport:
     def __init__(self, url):
         self.client = nats.NATS()
         self.outgoing = asyncio.Queue()
+        self.queued_bytes = self.sent_bytes = 0  # Two totals, so that each has only one writer.
         self.error = None
         connected = Future()
         self.thread = threading.Thread(target=lambda: asyncio.run(self._run(url, connected)), daemon=True)
@@ -32,6 +34,9 @@ class Transport:
     def publish(self, channel, payload):
         if self.client.is_closed:
             raise ConnectionError(self.client.last_error or "the connection is closed")
+        if self.queued_bytes - self.sent_bytes > BACKLOG_BYTES:
+            raise BufferError("the broker is too slow")
+        self.queued_bytes += len(payload)
         self.loop.call_soon_threadsafe(self.outgoing.put_nowait, (channel.translate(SWAP), payload))
 
     def close(self):
@@ -51,6 +56,7 @@ class Transport:
             while message := await self.outgoing.get():
                 with suppress(nats.errors.Error):  # A transport may lose messages.
                     await self.client.publish(*message)
+                self.sent_bytes += len(message[1])
         with suppress(Exception):  # nats-py may raise if it has no connection.
             await self.client.close()
 

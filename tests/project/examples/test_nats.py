@@ -165,12 +165,12 @@ def test_six_actors_survive_three_minutes_without_their_broker(actors, broker):
     assert [entry["value"] for entry in actors.ask(read=1)["entries"]] == ["before", "after"]
 
 
-def test_an_instance_closes_after_its_broker_has_died_with_full_buffers(broker):
+def test_an_instance_bounds_its_backlog_and_closes_after_its_broker_has_died(broker):
     broker.start()
     transport = import_module("redpaxos_nats").Transport(broker.url)
     broker.freeze()
-    for _ in range(64):
-        transport.publish("news", bytes(NATS_LIMIT_BYTES))
+    with pytest.raises(BufferError, match="too slow"):
+        list(map(partial(transport.publish, "news"), [bytes(NATS_LIMIT_BYTES)] * 1000))
     eventually(lambda: "flush timeout" in str(transport.error))
     broker.close()
     run_within(DEADLINE_SECONDS, [transport.close])
