@@ -53,7 +53,8 @@ def _payload(transport: PluginTransport) -> Finding:
     if _arrives(transport, channel, channel, secrets.token_bytes(size)):
         return Finding("payload", "ok", f"{size:,} bytes arrive in one message")
     danger = f"{size:,} bytes do not arrive within {WAIT_SECONDS:g} s, so a large value could stop the log"
-    return Finding("payload", "warning", f"{danger}; set the transport's max_payload_bytes to the broker's limit")
+    remedy = "set the transport's max_payload_bytes to the broker's limit, minus its topic and headers"
+    return Finding("payload", "warning", f"{danger}; {remedy}")
 
 
 def _arrives(transport: PluginTransport, name: str, channel: str, payload: bytes) -> bool:
