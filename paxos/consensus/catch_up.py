@@ -98,6 +98,10 @@ class CatchingUpLearner(Learner):
         self._expects_page = False
         # An acceptor has dropped its votes below this slot, and its node may have no learner to ask.
         self._dropped_end = 0
+        # The number of consecutive timeouts without a new slot.
+        self._timeout_count = 0
+        # Whether a small page without a new slot has arrived since the last request. That answer was not late.
+        self._was_declined = False
         # The value of `next_slot` when the running catch-up timer was started; -1 while none runs.
         self._waiting_at = -1
         # Whether a page has arrived and the next one is expected. A busy node may be slow to send it.
@@ -226,10 +230,14 @@ class CatchingUpLearner(Learner):
             if self._is_page_in_transit():
                 return self._wait_again()
             self._is_fetching = False
+            if self._was_declined:
+                self._timeout.cancel()
             request = self._ask(self._sources.take_next())
-            return request + self._offer_next() if self._timeout.sent_count >= _OFFER_TIMEOUT_COUNT else request
+            self._timeout_count += 1
+            return request + self._offer_next() if self._timeout_count >= _OFFER_TIMEOUT_COUNT else request
         # The requested slot has arrived in another message.
         self._timeout.cancel()
+        self._timeout_count = 0
         self._sources.begin_round()
         return self._wait_again()
 
@@ -256,8 +264,10 @@ class CatchingUpLearner(Learner):
         If an acceptor has dropped the votes, all learners are asked too.
         """
         # Without a leader, an election may be waiting for these slots, so each source gets only the short wait.
-        self._expects_page = target == self._sources.live_learner and self._heartbeat_at > -inf
-        self._sources.live_learner = ""
+        is_first_choice = target == self._sources.live_learner and not self._timeout_count
+        self._expects_page = is_first_choice and self._heartbeat_at > -inf
+        self._was_declined = False
+        self._sources.note_asked(target)
         self._timeout.sent(self._time.seconds)
         if target != ACCEPTORS:
             return self._ask_for_page(target) + self._wait_again()
@@ -314,12 +324,14 @@ class CatchingUpLearner(Learner):
     def _note_answer(self) -> None:
         """End the pending request, because a page has brought new slots. Its timer counts as stopped."""
         self._timeout.answered(self._time.seconds)
+        self._timeout_count = 0
         self._sources.begin_round()
         self._waiting_at = -1
 
     def _note_useless(self, page_bytes: int) -> Effects:
         """Handle a page without a new slot. The awaited page may be queued behind it, so its wait starts again."""
-        if page_bytes < LARGE_PAGE_BYTES or not self._timeout.sent_count:
+        self._was_declined = page_bytes < LARGE_PAGE_BYTES
+        if self._was_declined or not self._timeout.sent_count:
             return NOTHING
         return self._wait_again()
 

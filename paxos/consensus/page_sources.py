@@ -16,6 +16,7 @@ class PageSources:
         # Whether each node is known to have a learner, the most recent node last.
         self._ahead: dict[str, bool] = {}
         self._asked_in_round: set[str] = set()
+        self._unanswered = ""
         # A learner that has shown that it is alive and ahead since the last request, if there is one.
         self.live_learner = ""
 
@@ -27,13 +28,21 @@ class PageSources:
         if has_learner:
             self.live_learner = node
 
+    def note_asked(self, target: str) -> None:
+        """Record a request to a node, or to ACCEPTORS."""
+        self._unanswered = target
+        self.live_learner = ""
+
     def begin_round(self) -> None:
         """Start again from the best source."""
+        self._unanswered = ""
         self._asked_in_round.clear()
 
     def take_next(self) -> str:
         """Return the best node that was not asked in this round, or ACCEPTORS."""
         nodes = list(reversed(self._ahead))
+        # A node that has just failed to answer comes after the others of its kind.
+        nodes.sort(key=lambda node: node == self._unanswered)
         targets = [*filter(self._ahead.get, nodes), ACCEPTORS, *nodes]
         if self._asked_in_round.issuperset(targets):
             self.begin_round()

@@ -119,3 +119,15 @@ def test_late_votes_start_no_second_copy(learner):
     learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9000))
     late = votes(learner, 1)
     assert (late.send_local, late.send) == ((Chosen(1, FIRST, VALUE),), ())
+
+
+def test_a_learner_does_not_back_off_while_its_sources_promptly_have_nothing(learner):
+    for _ in range(6):
+        learner.handle("p1", ChosenPage(0, (), 9000))
+        assert started(learner.handle("n9", Expired(CATCH_UP)))[CATCH_UP].after_seconds == 0.05
+
+
+def test_another_learner_is_asked_before_a_source_that_has_stopped_sending_pages(learner):
+    learner.handle("p2", ChosenPage(0, (), 9000))
+    learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9000))
+    assert [asked(learner) for _ in range(3)] == [["p2"], ["p1"], [ACCEPTORS]]
