@@ -25,6 +25,8 @@ _SENTINEL_PORT = 26379
 _BETWEEN_URLS = re.compile(rf"(?<![\s,;])\s+(?=(?:{'|'.join(REDIS_SCHEMES)})://)")
 # Another scheme, or other credentials after a whole address.
 _SECOND_SERVER = re.compile(r"[\s,;]\w+://|(@\S+|:///\S*|//[\w.-]+(:\d+)?)[\s,;]+\S*:\S*@")
+# An HTTP URL is more likely a provider's REST endpoint than a custom transport.
+_CUSTOM_SCHEME = re.compile(rf"(?!(?:https?|{'|'.join(REDIS_SCHEMES)})\b)[a-z][a-z0-9+]*://", re.IGNORECASE)
 _SEVERAL = "give several servers as whole URLs with only spaces between them"
 _ESCAPES = "in a user name or password write %23 for #, %2F for /, %3F for ?, %5B for [ and %5D for ]"
 _HOST = re.compile(r"([\w.-]*|\[[\w.:]*\])(:\d{1,5})?")
@@ -156,7 +158,8 @@ def _address_problem(url: str) -> str:
     scheme = url.partition("://")[0].lower()
     if scheme not in REDIS_SCHEMES:
         schemes = "redis://, rediss://, valkey://, valkeys://, unix://, sentinel:// or sentinels://"
-        return f"expected {schemes}, as in redis://localhost:6379"
+        hint = "; for a custom transport, put its module on PYTHONPATH" if _CUSTOM_SCHEME.match(url) else ""
+        return f"expected {schemes}, as in redis://localhost:6379{hint}"
     if _SECOND_SERVER.search(url):
         return _SEVERAL
     if "password=" in url.partition("?")[0]:

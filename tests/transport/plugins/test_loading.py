@@ -23,6 +23,7 @@ def test_another_scheme_keeps_its_error(broker, monkeypatch, url):
     with pytest.raises(TransportUrlError, match="expected redis://") as raised:
         find_servers(url)
     assert "redpaxos_" not in str(raised.value)
+    assert ("PYTHONPATH" in str(raised.value)) == (url == "absent://host")
 
 
 @pytest.mark.parametrize("servers", ["toy://a toy://b", "redis://a toy://b", ["toy://a", "redis://b"]])
