@@ -21,8 +21,10 @@ from redpaxos.paxos.messages.wire import (
     ChosenPage,
     Decided,
     Heartbeat,
+    LogPage,
     Prepare,
     Promise,
+    ReadLog,
     Submit,
 )
 from redpaxos.paxos.settings import Settings
@@ -260,6 +262,17 @@ def test_slots_are_written_before_a_role_may_read_them():
     stage = learner_of(NOOP, NOOP)
     stage.play("n3", AskChosen(0), target="n1")
     assert stage.said == [ChosenPage(0, ((OTHER, NOOP),) * 2, 2)]
+
+
+@pytest.mark.parametrize(("revision", "writes"), [(1, [[0]]), (2, [])])
+def test_a_poll_causes_a_write_only_if_its_entry_exists(revision, writes):
+    first, second = (encode_batch(OTHER, (Command(name, b"1"),)) for name in "ab")
+    stage = learner_of(first)
+    stage.play("client", ReadLog(7, revision, waits=True), target="n1" + LEARNER_SUFFIX, store="")
+    stage.play("n2", Decided(OTHER, 1, second), target="learners")
+    assert written_slots(stage) == writes
+    (page,) = (message for message in stage.said if isinstance(message, LogPage))
+    assert [entry.revision for entry in page.entries] == [revision]
 
 
 def test_slots_are_written_before_the_store_is_closed():
