@@ -30,7 +30,7 @@ class Link:
 
     def passes(self, channel: str) -> bool:
         """Return whether a payload on this channel may be sent or received now."""
-        if not self.is_cut:
+        if self._name not in self._cut_off_names:
             return True
         # An internal channel's name ends with TARGET:from:SENDER, and a target may have a suffix such as /desk.
         head, _, sender = channel.partition(":from:")

@@ -10,7 +10,9 @@ from collections.abc import Callable, Hashable
 from contextlib import suppress
 from dataclasses import dataclass
 from decimal import Decimal
-from typing import TYPE_CHECKING, Any, NamedTuple, Self, assert_never
+from typing import TYPE_CHECKING, Any, NamedTuple, Self
+
+from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import InvariantViolation
@@ -19,10 +21,11 @@ from redpaxos.paxos.headers import bare
 from redpaxos.paxos.messages import wire
 from redpaxos.paxos.slots.batch import commands_in, decode_batch
 
-WirePaxos = wire.Prepare | wire.Promise | wire.Accept | wire.Accepted | wire.Nack | wire.Decided
+_WithValue = wire.Accept | wire.Decided
+WirePaxos = wire.Accepted | _WithValue | wire.Prepare | wire.Promise | wire.Nack
 
 
-class Receipt(NamedTuple):
+class Receipt(Struct, frozen=True):
     """Proves that a message came from the network, and refers to the event loop that received it."""
 
     recipient: object
@@ -210,12 +213,28 @@ for _kind in (Promise, Accept, Decided):
     for _name in _kind.__dataclass_fields__:
         setattr(_kind, _name, _Field(_name))
 
+_VIEWS: dict[type[WirePaxos], type[Message]] = {
+    wire.Prepare: Prepare,
+    wire.Promise: Promise,
+    wire.Accept: Accept,
+    wire.Accepted: Accepted,
+    wire.Nack: Nack,
+    wire.Decided: Decided,
+}
+
 
 def public_message(group: str, sender: str, receipt: Receipt) -> Message:
-    """Return the view of a message that has passed the node's checks."""
-    message = _view(sender, decree_name(group), receipt.original)
-    if isinstance(message, Promise | Accept | Decided):
-        object.__delattr__(message, "votes" if isinstance(message, Promise) else "value")
+    """Return the view of a message that has passed the node's checks. It lacks its lazy field until that is read."""
+    original = receipt.original
+    message = object.__new__(_VIEWS[type(original)])
+    fields = _fields_of(message)
+    fields.update(sender=sender, ballot=original.ballot, decree=decree_name(group))
+    if isinstance(original, wire.Accepted):
+        fields["slots"] = range(original.first_slot, original.last_slot + 1)
+    elif isinstance(original, _WithValue):
+        fields["slot"] = original.slot
+    elif isinstance(original, wire.Nack):
+        fields["promised"] = original.promised
     object.__setattr__(message, "_receipt", receipt)
     return message
 
@@ -227,14 +246,14 @@ def receipt_of(message: object) -> Receipt | None:
 
 def has_entries(original: object) -> bool:
     """Return whether a message of the log carries an appended value. The nodes' own slots have none."""
-    return isinstance(original, wire.Accept | wire.Decided) and bool(_texts_in(original.value))
+    return isinstance(original, _WithValue) and bool(_texts_in(original.value))
 
 
 def value_bytes(original: WirePaxos) -> int:
     """Return the size of the values in a message."""
     if isinstance(original, wire.Promise):
         return sum(len(vote.value) for vote in original.votes)
-    return len(original.value) if isinstance(original, wire.Accept | wire.Decided) else 0
+    return len(original.value) if isinstance(original, _WithValue) else 0
 
 
 def content_of(original: WirePaxos) -> Hashable:
@@ -243,33 +262,9 @@ def content_of(original: WirePaxos) -> Hashable:
     That includes the values, because a proposer with a stale store may use one ballot for two, which the roles detect.
     It excludes an Accept's `chosen_through`, a hint that grows between resends.
     """
-    match original:
-        case wire.Accept() | wire.Decided():
-            return type(original), original.ballot, original.slot, original.value
-        case wire.Accepted() | wire.Prepare() | wire.Promise() | wire.Nack():
-            return original
-        case _:
-            assert_never(original)
-
-
-def _view(sender: str, decree: str, original: WirePaxos) -> Message:
-    """Return the public message, with a placeholder instead of its values."""
-    header = sender, original.ballot, decree
-    match original:
-        case wire.Prepare():
-            return Prepare(*header)
-        case wire.Promise():
-            return Promise(*header, ())
-        case wire.Accept():
-            return Accept(*header, original.slot, None)
-        case wire.Accepted():
-            return Accepted(*header, range(original.first_slot, original.last_slot + 1))
-        case wire.Nack():
-            return Nack(*header, original.promised)
-        case wire.Decided():
-            return Decided(*header, original.slot, None)
-        case _:
-            assert_never(original)
+    if isinstance(original, _WithValue):
+        return type(original), original.ballot, original.slot, original.value
+    return original
 
 
 def _complete(message: Message) -> None:
@@ -282,7 +277,7 @@ def _complete(message: Message) -> None:
     if isinstance(original, wire.Promise):
         votes = (Vote(vote.slot, vote.ballot, _decoded(vote.value, message.decree)) for vote in original.votes)
         fields.setdefault("votes", tuple(votes))
-    elif isinstance(original, wire.Accept | wire.Decided):
+    elif isinstance(original, _WithValue):
         fields.setdefault("value", _decoded(original.value, message.decree))
 
 
