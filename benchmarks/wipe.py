@@ -5,20 +5,17 @@ and repeats it until it is announced. The longest of those waits is the pause th
 longest rebuild, and its peak memory is measured from the start of the wipe.
 """
 
-import json
 import re
 import tempfile
-import threading
 import time
 from collections.abc import Callable
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from pathlib import Path
 
 from msgspec import Struct
 
 from benchmarks.conditions import gather
-from benchmarks.load.wire import Wire
+from benchmarks.load.steady import steady_publisher
 from redpaxos.client import Client
 from tests.helpers.cluster import Cluster
 from tests.helpers.servers import RedisServer
@@ -30,8 +27,6 @@ _CLUSTER = "bench"
 _MARKER = "MARKER-OF-AN-ERASED-VALUE"
 _VALUES = ["v" * 100_000] * 5
 _SLOTS_PER_MEGABYTE = 2
-_PUBLISH_SECONDS = 0.02
-_REPEAT_SECONDS = 0.25
 _TIMEOUT_SECONDS = 300
 
 
@@ -97,7 +92,7 @@ def _measure(cluster: Cluster, layout: str, megabytes: int, report_progress: Cal
     slot_count = megabytes * _SLOTS_PER_MEGABYTE
     for name in names:
         cluster.start(name, roles=_ROLES[name[0]])
-    with cluster.client() as client, ThreadPoolExecutor(1) as pool:
+    with cluster.client() as client:
         for slot in range(slot_count):
             erased = {} if slot % 10 else {"erased": [_MARKER * 10]}
             client.append_to_streams({"kept": _VALUES, **erased}, timeout=_TIMEOUT_SECONDS)
@@ -106,15 +101,10 @@ def _measure(cluster: Cluster, layout: str, megabytes: int, report_progress: Cal
         before = max(map(cluster.resident_megabytes, names))
         for name in names:
             Path(f"/proc/{cluster.pid(name)}/clear_refs").write_text("5")  # Resets the peak.
-        stopping = threading.Event()
-        publisher = pool.submit(_publish, cluster.url, stopping)
-        began = time.monotonic()
-        try:
+        with steady_publisher(cluster.url, _CLUSTER) as waits:
+            began = time.monotonic()
             client.wipe(progress=report_progress)
-        finally:
-            stopping.set()
-        seconds = time.monotonic() - began
-        waits = publisher.result()
+            seconds = time.monotonic() - began
         logs = "".join(cluster.log(name).read_text() for name in names)
         return Run(
             layout,
@@ -128,28 +118,6 @@ def _measure(cluster: Cluster, layout: str, megabytes: int, report_progress: Cal
             marked_files_after=_count_marked_files(cluster.directory),
             is_intact=_is_intact(client, slot_count * len(_VALUES), len(waits)),
         )
-
-
-def _publish(url: str, stopping: threading.Event) -> list[float]:
-    """Publish 0, 1, 2 and so on, and return how long each took to be announced."""
-    waits: list[float] = []
-    with closing(Wire(url, f"redpaxos:{_CLUSTER}:chosen")) as wire:
-        while not stopping.wait(_PUBLISH_SECONDS):
-            name = f"steady-{len(waits)}"
-            began = time.monotonic()
-            while time.monotonic() < began + _TIMEOUT_SECONDS:
-                wire.send([(f"redpaxos:{_CLUSTER}:propose", json.dumps({"id": name, "value": len(waits)}).encode())])
-                if _is_announced(wire, name):
-                    break
-            waits.append(time.monotonic() - began)
-    return waits
-
-
-def _is_announced(wire: Wire, name: str) -> bool:
-    while frames := wire.receive(_REPEAT_SECONDS):
-        if any(json.loads(payload).get("id") == name for _, payload in frames):
-            return True
-    return False
 
 
 def _is_intact(client: Client, kept_count: int, published_count: int) -> bool:
