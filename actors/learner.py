@@ -15,7 +15,7 @@ from typing import Any, Unpack
 import pykka
 
 from redpaxos.actors.advice import why_never_awaited
-from redpaxos.actors.compatibility import prefer_mixin
+from redpaxos.actors.compatibility import new_method, prefer_mixin
 from redpaxos.actors.feed import OnError
 from redpaxos.actors.member import Member
 from redpaxos.actors.workers import ConsumeOptions
@@ -61,6 +61,7 @@ class Learner(Member):
         """Return the chosen value with its ballot. Raises UndecidedError as value() does."""
         return self._call_while_receiving(partial(self._paxos_runtime.decision, timeout), may_nest=False)
 
+    @new_method
     def consume(
         self,
         name: str,

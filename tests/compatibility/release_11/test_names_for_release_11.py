@@ -1,0 +1,81 @@
+"""Names that are new in 0.12 hide nothing in a program for 0.11."""
+
+from dataclasses import MISSING, dataclass, fields
+from unittest import mock
+
+import pytest
+
+from redpaxos.textbook import Learner, memory_network
+
+
+class Mixin:
+    def consume(self):
+        return "mixin"
+
+
+class Mixed(Learner, Mixin):
+    pass
+
+
+class Extending(Learner, Mixin):
+    def consume(self):
+        return f"extended {super().consume()}"
+
+
+class SpecialMixin(Mixin):
+    def consume(self):
+        return "special"
+
+
+class Diamond(Mixed, SpecialMixin):
+    pass
+
+
+class Delegating(Learner):
+    def __getattr__(self, name):
+        return getattr(Mixin(), name)
+
+
+@pytest.mark.parametrize(
+    ("kind", "result"), [(Mixed, "mixin"), (Extending, "extended mixin"), (Diamond, "special"), (Delegating, "mixin")]
+)
+def test_a_learner_finds_its_own_consume(kind, result):
+    with kind.start(memory_network(), 1, [1]) as learner:
+        assert learner.consume() == learner.proxy().consume().get() == result
+
+
+def test_a_patch_of_a_mixin_reaches_the_learner():
+    with mock.patch.object(Mixin, "consume") as patched:
+        assert Mixed.consume is patched
+
+
+def test_a_proxy_reads_the_data_of_a_mixin():
+    class Flags:
+        consume = True
+
+    class Flagged(Learner, Flags):
+        pass
+
+    with Flagged.start(memory_network(), 1, [1]) as learner:
+        assert learner.proxy().consume.get() is True
+
+
+def test_a_field_named_consume_has_no_default():
+    @dataclass
+    class Configured(Learner):
+        consume: bool
+
+    assert fields(Configured)[0].default is MISSING
+
+
+def test_a_mock_of_a_learner_checks_the_arguments_of_consume():
+    learner = mock.create_autospec(Learner, instance=True)
+    learner.consume("mail", None)
+    with pytest.raises(TypeError, match="receiver"):
+        learner.consume("mail")
+
+
+def test_a_star_import_has_no_fixture_that_overrides_a_conftests_network():
+    names = {}
+    exec("from redpaxos.simulation.pytest_plugin import *", names)
+    assert [name for name in names if name.startswith("redpaxos_network")] == ["redpaxos_network"]
