@@ -44,6 +44,8 @@ LogProposerMessage = (
 _COMMAND_TYPES = frozenset(get_args(LogCommand))
 # Without any answer, the retry timeout grows to this many times `retry_seconds`.
 _LONGEST_TIMEOUT_FACTOR = 4
+# With this much in flight, a needless copy may delay the next proposal.
+_LARGE_WINDOW_BYTES = 16 * 1024
 
 
 class LogProposer(Proposer):
@@ -74,7 +76,7 @@ class LogProposer(Proposer):
         self._advanced_at = -1
         retry_seconds = context.settings.retry_seconds
         self._timeout = RetryTimeout(retry_seconds, _LONGEST_TIMEOUT_FACTOR * retry_seconds)
-        # When the last slot was learned or the last promise arrived, in milliseconds.
+        # When a slot was last learned, a promise arrived, or a proposal entered an empty window, in milliseconds.
         self._progressed_at = 0
 
     @property
@@ -206,6 +208,8 @@ class LogProposer(Proposer):
 
     def _send_proposals(self, phase: Leading, proposed: list[Proposed]) -> Effects:
         """Send the proposals to all acceptors. If only one is in flight, the thrifty quorum selects its acceptors."""
+        if proposed[0].slot == self.next_slot:
+            self._progressed_at = self._time.milliseconds
         if len(phase.in_flight) > 1:
             return super()._send_proposals(phase, proposed)
         (single,) = proposed
@@ -248,7 +252,14 @@ class LogProposer(Proposer):
     # ---- lost messages -----------------------------------------------------------------------------------------------
 
     def _retry_timer(self) -> StartTimer:
-        return StartTimer(RETRY, self._timeout.sent(self._time.seconds))
+        """Return the retry timer, and record when the wait for an answer began.
+
+        A proposal does not restart a running timer, so it may have waited for a whole timeout already. For large values
+        that time must count as latency, or the next timeout is too short, and each copy delays the value after it.
+        """
+        is_large = isinstance(self.phase, Leading) and self.phase.in_flight_bytes >= _LARGE_WINDOW_BYTES
+        began_at = self._progressed_at / 1000 if is_large and not self._timeout.sent_count else self._time.seconds
+        return StartTimer(RETRY, self._timeout.sent(began_at))
 
     def _become_idle(self) -> Effects:
         self._timeout.cancel()

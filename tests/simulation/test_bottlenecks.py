@@ -115,6 +115,15 @@ def test_values_that_delay_heartbeats_beyond_the_election_timeout_do_not_stop_th
     assert simulation.budget_checker.is_done
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [27030048, 27010014, 27010084])
+def test_a_large_value_that_closely_follows_an_election_starts_no_flood_of_copies(seed):
+    assert KINDS[seed % len(KINDS)] is bottlenecks.distant_acceptors
+    plan = draw_bottleneck(seed)
+    result = run(plan=replace(plan, budget=replace(plan.budget, limit_bytes=plan.budget.ideal_bytes * 3 // 2)))
+    assert result.violation is None, result.report()
+
+
 @pytest.mark.prove
 def test_the_ideal_bytes_are_those_of_a_run_without_a_bottleneck():
     for plan in map(first_plan, KINDS):

@@ -1,6 +1,7 @@
 """Proposers and learners send no copies while answers are merely late."""
 
 import pytest
+from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
@@ -15,6 +16,7 @@ from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store,
 from tests.paxos.consensus.proposers import leading
 
 VALUE = batch(BLUE)
+LARGE = replace(BLUE, value=bytes(100_000))
 
 
 @pytest.fixture
@@ -39,6 +41,11 @@ def learner(time):
 
 def asked(learner):
     return [send.target for send in learner.handle("n9", Expired(CATCH_UP)).send]
+
+
+def propose_large(proposer):
+    proposer.handle("p1", Propose((LARGE,)))
+    return proposer.flush()
 
 
 def votes(learner, slot):
@@ -66,6 +73,32 @@ def test_a_leader_keeps_a_long_timeout_only_if_answers_stay_late(proposer, time,
     time.milliseconds += answer_milliseconds
     proposer.handle("p1", Chosen(1, FIRST, VALUE))
     assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == pytest.approx(next_timeout)
+
+
+@pytest.mark.parametrize("proposed_at", [0, 100, 240])
+def test_a_large_value_is_timed_from_its_proposal_although_an_older_timer_was_running(time, proposed_at):
+    proposer = leading(time=time)
+    time.milliseconds = proposed_at
+    assert RETRY not in started(propose_large(proposer))
+    time.milliseconds = 250
+    assert proposer.handle("p1", Expired(RETRY)).send == ()
+    for slot, chosen_at in enumerate((490, 690)):
+        time.milliseconds = chosen_at
+        proposer.handle("p1", Chosen(slot, FIRST, proposer.values_in_flight()[slot]))
+        timer = started(propose_large(proposer))[RETRY]
+    assert timer.after_seconds == pytest.approx((690 - proposed_at) / 1000), "twice the mean of both latencies"
+
+
+def test_losing_the_first_copy_of_every_large_value_delays_no_retry(time):
+    proposer = leading(time=time)
+    for slot in range(4):
+        time.milliseconds += 250
+        proposer.handle("p1", Expired(RETRY))
+        assert started(propose_large(proposer))[RETRY].after_seconds == 0.25
+        time.milliseconds += 250
+        (copy,) = proposer.handle("p1", Expired(RETRY)).send
+        time.milliseconds += 5
+        proposer.handle("p1", Chosen(slot, FIRST, copy.message.value))
 
 
 @pytest.mark.parametrize(("winner", "next_timeout"), [(FIRST, 0.8), (Ballot(2, "p2"), 0.25)])
