@@ -84,12 +84,13 @@ class RetryTimeout:
         self._first_seconds = first_seconds
         self._longest_seconds = max(first_seconds, longest_seconds)
 
-    def sent(self, now: float) -> float:
-        """Record that the request was sent, and return its timeout. Each retry doubles the total wait."""
+    def sent(self, now: float, *, backs_off: bool = True) -> float:
+        """Record that the request was sent, and return its timeout. With `backs_off`, retries double the total wait."""
         if not self.sent_count:
             self._first_sent_at = now
         self.last_sent_at = now
-        backoff_seconds = backoff(self._first_seconds, self._longest_seconds, max(0, self.sent_count - 1))
+        longest_seconds = self._longest_seconds if backs_off else self._first_seconds
+        backoff_seconds = backoff(self._first_seconds, longest_seconds, max(0, self.sent_count - 1))
         self.sent_count += 1
         self.seconds = max(backoff_seconds, self.latency.timeout(now))
         return self.seconds

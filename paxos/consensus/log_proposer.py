@@ -259,7 +259,15 @@ class LogProposer(Proposer):
         """
         is_large = isinstance(self.phase, Leading) and self.phase.in_flight_bytes >= _LARGE_WINDOW_BYTES
         began_at = self._progressed_at / 1000 if is_large and not self._timeout.sent_count else self._time.seconds
-        return StartTimer(RETRY, self._timeout.sent(began_at))
+        return StartTimer(RETRY, self._start_wait(began_at))
+
+    def _start_wait(self, began_at: float) -> float:
+        """Return the next timeout. For small proposals it grows only with late answers.
+
+        Their copies cost little, and an actor may drop many in a row without making the caller time out.
+        """
+        is_small = isinstance(self.phase, Leading) and self.phase.in_flight_bytes < _LARGE_WINDOW_BYTES
+        return self._timeout.sent(began_at, backs_off=not is_small)
 
     def _become_idle(self) -> Effects:
         self._timeout.cancel()
@@ -285,7 +293,7 @@ class LogProposer(Proposer):
         progressed_at = self._progressed_at / 1000
         if not is_overdue or progressed_at <= self._timeout.last_sent_at:
             return super()._resend()
-        due_at = progressed_at + self._timeout.sent(progressed_at)
+        due_at = progressed_at + self._start_wait(progressed_at)
         return Effects(timers=(StartTimer(RETRY, max(0.0, due_at - self._time.seconds)),))
 
     # ---- for the leader's fast path (paxos/fast_path.py), which proposes one operation without this role ---------

@@ -64,15 +64,33 @@ def test_a_leader_resends_only_after_a_whole_timeout_without_progress(proposer, 
 
 
 @pytest.mark.parametrize(("answer_milliseconds", "next_timeout"), [(1, 0.25), (900, 2.8)])
-def test_a_leader_keeps_a_long_timeout_only_if_answers_stay_late(proposer, time, answer_milliseconds, next_timeout):
+def test_a_leader_keeps_a_long_timeout_only_if_answers_stay_late(time, answer_milliseconds, next_timeout):
+    value = batch(LARGE)
+    proposer = leading(*(Vote(slot, Ballot(1, "p0"), value) for slot in range(3)), time=time)
     for milliseconds in (250, 500, 1000):
         time.milliseconds = milliseconds
         assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == time.seconds
     time.milliseconds += answer_milliseconds
-    assert started(proposer.handle("p1", Chosen(0, FIRST, VALUE)))[RETRY].after_seconds == 0.25
+    assert started(proposer.handle("p1", Chosen(0, FIRST, value)))[RETRY].after_seconds == 0.25
     time.milliseconds += answer_milliseconds
-    proposer.handle("p1", Chosen(1, FIRST, VALUE))
+    proposer.handle("p1", Chosen(1, FIRST, value))
     assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == pytest.approx(next_timeout)
+
+
+def test_small_proposals_keep_their_interval_however_many_copies_are_lost(proposer, time):
+    for _ in range(40):
+        time.milliseconds += 250
+        resent = proposer.handle("p1", Expired(RETRY))
+        assert (len(resent.send), started(resent)[RETRY].after_seconds) == (3, 0.25)
+
+
+def test_small_proposals_wait_longer_after_two_late_answers(proposer, time):
+    for slot in range(2):
+        time.milliseconds += 250
+        proposer.handle("p1", Expired(RETRY))
+        time.milliseconds += 200
+        chosen = proposer.handle("p1", Chosen(slot, FIRST, VALUE))
+    assert started(chosen)[RETRY].after_seconds == pytest.approx(0.9)
 
 
 @pytest.mark.parametrize("proposed_at", [0, 100, 240])
