@@ -262,12 +262,13 @@ class LogProposer(Proposer):
         return StartTimer(RETRY, self._start_wait(began_at))
 
     def _start_wait(self, began_at: float) -> float:
-        """Return the next timeout. For small proposals it grows only with late answers.
+        """Return the next timeout. Unless large values are in flight, it grows only with late answers.
 
-        Their copies cost little, and an actor may drop many in a row without making the caller time out.
+        Small copies cost little, and an actor may drop many in a row without making the caller time out.
         """
-        is_small = isinstance(self.phase, Leading) and self.phase.in_flight_bytes < _LARGE_WINDOW_BYTES
-        return self._timeout.sent(began_at, backs_off=not is_small)
+        phase = self.phase.leading if isinstance(self.phase, Preparing) else self.phase
+        is_large = isinstance(phase, Leading) and phase.in_flight_bytes >= _LARGE_WINDOW_BYTES
+        return self._timeout.sent(began_at, backs_off=is_large)
 
     def _become_idle(self) -> Effects:
         self._timeout.cancel()

@@ -3,14 +3,15 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.ballot import END_SLOT, Ballot
+from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
 from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
+from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Expired, Propose
+from redpaxos.paxos.messages.local import Chosen, Expired, Propose, StartCampaign
 from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, ProbeReply, Promise, Vote, VotesPage
 from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, started
 from tests.paxos.consensus.proposers import leading
@@ -82,6 +83,14 @@ def test_small_proposals_keep_their_interval_however_many_copies_are_lost(propos
         time.milliseconds += 250
         resent = proposer.handle("p1", Expired(RETRY))
         assert (len(resent.send), started(resent)[RETRY].after_seconds) == (3, 0.25)
+
+
+def test_a_campaign_keeps_its_interval_however_many_copies_are_lost(time):
+    proposer = LogProposer(LOG, context(time=time), empty_store())
+    proposer.handle("p1", StartCampaign(ZERO))
+    for _ in range(10):
+        time.milliseconds += 250
+        assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == 0.25
 
 
 def test_small_proposals_wait_longer_after_two_late_answers(proposer, time):
