@@ -264,10 +264,11 @@ def test_slots_are_written_before_a_role_may_read_them():
     assert stage.said == [ChosenPage(0, ((OTHER, NOOP),) * 2, 2)]
 
 
-@pytest.mark.parametrize(("revision", "writes"), [(1, [[0]]), (2, [])])
-def test_a_poll_causes_a_write_only_if_its_entry_exists(revision, writes):
+@pytest.mark.parametrize(("revision", "is_gated", "writes"), [(1, False, [[0]]), (2, False, []), (2, True, [[0]])])
+def test_a_poll_causes_a_write_only_if_a_role_reads_the_store(revision, is_gated, writes):
     first, second = (encode_batch(OTHER, (Command(name, b"1"),)) for name in "ab")
     stage = learner_of(first)
+    stage.actor._restore_gate.is_active = is_gated
     stage.play("client", ReadLog(7, revision, waits=True), target="n1" + LEARNER_SUFFIX, store="")
     stage.play("n2", Decided(OTHER, 1, second), target="learners")
     assert written_slots(stage) == writes
