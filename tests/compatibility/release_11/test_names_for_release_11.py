@@ -49,6 +49,25 @@ def test_a_patch_of_a_mixin_reaches_the_learner():
         assert Mixed.consume is patched
 
 
+def test_a_patch_of_a_mixins_class_method_reaches_the_learner():
+    class Shared:
+        consume = classmethod(print)
+
+    class Sharing(Learner, Shared):
+        pass
+
+    with mock.patch.object(Shared, "consume") as patched:
+        assert Sharing.consume is patched
+
+
+def test_a_learner_that_looks_unknown_names_up_in_a_dictionary_has_the_new_method():
+    class Configured(Learner):
+        def __getattr__(self, name):
+            return {}[name]
+
+    assert object.__new__(Configured).consume.__func__ is Learner.consume
+
+
 def test_a_proxy_reads_the_data_of_a_mixin():
     class Flags:
         consume = True
