@@ -68,6 +68,17 @@ services:
     security_opt: ["no-new-privileges:true"]
     restart: unless-stopped
     stop_grace_period: 15s
+    logging:
+      driver: json-file
+      options: {max-size: 10m, max-file: "3"}
+    # Without this, `up --wait` reports success for a build that cannot start.
+    # Each start copies the whole log, so a large log needs a longer start_period.
+    healthcheck:
+      test: [CMD, bash, -c, 'exec 3<>/dev/tcp/127.0.0.1/9400 && printf "GET /ready HTTP/1.0\r\n\r\n" >&3 && grep " 200 " <&3']
+      interval: 5s
+      timeout: 5s
+      start_period: 60s
+      retries: 3
 
 # `extends` does not bring along the volumes and secrets that a service names.
 volumes:

@@ -42,6 +42,15 @@ def test_each_actor_extends_the_service_with_its_name_and_role():
         assert ("--waits" in command) == (role == "acceptor")
 
 
+def test_the_users_service_has_the_plain_learners_health_check_and_limits_but_no_volume():
+    services = yaml.safe_load((DOCKER / "actors.yaml").read_text())["services"]
+    shop, learner = services["shop"], extended(services["l1"])
+    differences = {key for key in learner if shop.get(key) != learner[key]}
+    assert differences == {"extends", "image", "command", "depends_on", "ports", "volumes", "read_only", "tmpfs"}
+    assert "volumes" not in shop
+    assert "--ephemeral" in shop["command"]
+
+
 def test_each_role_has_its_own_container_and_volume_and_the_members_are_the_acceptors():
     (directory,) = re.findall(r"REDPAXOS_DATA_DIR=(\S+)", (DOCKER / "Dockerfile").read_text())
     roles = {name: service["command"][service["command"].index("--roles") + 1] for name, service in ROLES.items()}
