@@ -8,7 +8,11 @@ everything back. It uses its own project names, image names and ports, so your c
 The results below come from one emulated Debian 13 machine with Docker 26.1, Compose 2.26 and systemd 257. The base
 images were stand-ins, built from Debian 12's Python and Redis.
 
-- actors.yaml passed, including a subclass and a new volume for each kind of actor. A restore has not run.
+With 0.12, actors.yaml passed, including a new volume for each kind of actor. A subclass without a volume handled each
+order once through three redeploys, one of which could not start, and stopped cleanly. A restore has not run.
+
+The other results are those of 0.11:
+
 - roles.yaml passed. A restore has not run.
 - compose.yaml and publish.yaml passed, including the gateway, `make up` after a wipe, a backup and a restore.
 - On the same machine, actors under systemd passed the setup with TLS and the ACL, a subclass, a stop, a kill, a reboot,
@@ -23,6 +27,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -44,10 +49,24 @@ with redpaxos.connect(timeout={SECONDS}) as client:
     client.trim(2)
     client.wipe()
 """
+# It keeps its records in Redis, because a deploy deletes the old container's log.
 SHOP = """
+import os, pykka, redis
 from redpaxos.actors import Decided, Learner
 
+records = redis.Redis.from_url(os.environ["REDPAXOS_REDIS"])
+
+class Kitchen(pykka.ThreadingActor):
+    def on_receive(self, entry):
+        records.rpush("handled", entry.value)
+
 class Orders(Learner):
+    def on_start(self):
+        self.consume("kitchen", Kitchen.start())
+
+    def on_stop(self):
+        records.rpush("stopped", {version})
+
     def on_receive(self, message):
         if isinstance(message, Decided):
             print("Orders received", message.value)
@@ -160,14 +179,49 @@ class Project:
         expect("the logs", logs, dict.fromkeys(nodes, self.values))
 
 
-def use_subclass(sandbox):
-    """Build the manual's image with a subclass, and start it as an ephemeral learner."""
+def deploy(sandbox, project, source):
+    """Build the manual's image with this shop.py, and keep publishing orders while the manual's command deploys it."""
     folder = sandbox.directory / "shop"
-    folder.mkdir()
-    (folder / "shop.py").write_text(SHOP)
+    folder.mkdir(exist_ok=True)
+    (folder / "shop.py").write_text(source)
     (folder / "Dockerfile").write_text(sandbox.printed("FROM redpaxos"))
     sandbox.run(f"docker build -t {sandbox.name}-shop shop")
-    sandbox.run(sandbox.printed("up --wait shop"))
+    with ThreadPoolExecutor() as pool:
+        command = pool.submit(sandbox.run, sandbox.printed("up --wait shop"))
+        while not command.done():
+            project.publish(f"order-{len(project.values)}")
+        command.result()
+
+
+def check_subclass(sandbox, project):
+    def records(key):
+        return project.execute("redis", "redis-cli", "--raw", "LRANGE", key, "0", "-1").split()
+
+    def check_version(version):
+        deploy(sandbox, project, SHOP.format(version=version))
+        value = f"for-version-{version}"
+        project.publish(value)
+        wait_for(f"Decided for {value}", lambda: f"Orders received {[value]}" in project.docker("logs", "shop"))
+        wait_for(f"the handling of {value}", lambda: value in records("handled"))
+        expect("the handled orders", records("handled"), project.values)
+
+    with step("start a subclass without a volume"):
+        check_version(1)
+        expect("the mounts", project.docker("inspect --format '{{len .Mounts}}'", "shop").strip(), "0")
+    with step("deploy a new version, which handles each remaining order once"):
+        check_version(2)
+    with step("deploy a version that cannot start, and then its fix"):
+        try:
+            deploy(sandbox, project, "import a_missing_module")
+        except CheckError as error:
+            if "up --wait shop` exited" not in str(error):
+                raise
+        else:
+            raise CheckError("the deploy of a version that cannot start has reported success")
+        check_version(3)
+    with step("stop the subclass within its grace period"):
+        project.check_stop("shop")
+        expect("the versions that ran on_stop", records("stopped"), ["1", "2", "3"])
 
 
 def check_actors(sandbox, project):
@@ -188,19 +242,21 @@ def check_actors(sandbox, project):
     with step("stop each kind of actor with SIGTERM"):
         project.check_stop("p1", "l1", "a2")
     # p1 has led, so the acceptors remember its store.
-    with step("restart, with a renamed proposer and a learner on new volumes, and a subclass"):
+    with step("restart, with a renamed proposer and a learner on new volumes"):
         sandbox.run("make down")
         sandbox.run(f"docker volume rm {project.name}_p1 {project.name}_l1")
         sandbox.run("echo P1_NAME=p3 >> docker/.env && make actors")
-        use_subclass(sandbox)
-        wait_for("the subclass's start", lambda: "is up" in project.compose("logs shop"))
         project.publish("after-restart")
-        wait_for("the subclass's output", lambda: "Orders received ['after-restart']" in project.compose("logs shop"))
+    check_subclass(sandbox, project)
     with step("read everything back"):
         project.check_logs("p3", "p2", "l1")
     with step("kill the other proposer, and publish through the renamed one"):
         project.docker("kill", "p2")
         project.publish("through-p3")
+    with step("make down, while the subclass runs"):
+        project.compose("up --wait shop")
+        sandbox.run("make down")
+        expect("the remaining containers", sandbox.run(f"docker ps --all --quiet --filter name={project.name}"), "")
 
 
 def check_nodes(sandbox, project):
