@@ -120,6 +120,7 @@ class LeaderFastPath:
         else:
             time = self._proposer.majority_clock.time_for_next_batch()
             value = encode_batch(ballot, call.commands, self._proposer.advance_clock(), time)
+        self._proposer.progressed_at = self._time.milliseconds
         self._call = call
         # Nothing else is in flight, so the last field tells the acceptors that every slot below this one is chosen.
         self._accept = Accept(ballot, slot, value, slot)

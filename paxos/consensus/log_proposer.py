@@ -77,7 +77,7 @@ class LogProposer(Proposer):
         retry_seconds = context.settings.retry_seconds
         self._timeout = RetryTimeout(retry_seconds, _LONGEST_TIMEOUT_FACTOR * retry_seconds)
         # When a slot was last learned, a promise arrived, or a proposal entered an empty window, in milliseconds.
-        self._progressed_at = 0
+        self.progressed_at = 0
 
     @property
     def proposed_end(self) -> int:
@@ -91,7 +91,7 @@ class LogProposer(Proposer):
         """Handle new actions, learned slots, and the messages of both phases."""
         match message:
             case Chosen():
-                self._progressed_at = self._time.milliseconds
+                self.progressed_at = self._time.milliseconds
                 effects = self._chosen(message)
                 return effects + self._end_timeout() if self._timeout.sent_count else effects
             case Executed():
@@ -152,7 +152,7 @@ class LogProposer(Proposer):
 
     def _keep_promise(self, phase: Preparing, acceptor: str, promise: Promise) -> None:
         super()._keep_promise(phase, acceptor, promise)
-        self._progressed_at = self._time.milliseconds
+        self.progressed_at = self._time.milliseconds
         self._timeout.answered(self._time.seconds)
 
     def _repropose(self, phase: Preparing) -> Effects:
@@ -209,7 +209,7 @@ class LogProposer(Proposer):
     def _send_proposals(self, phase: Leading, proposed: list[Proposed]) -> Effects:
         """Send the proposals to all acceptors. If only one is in flight, the thrifty quorum selects its acceptors."""
         if proposed[0].slot == self.next_slot:
-            self._progressed_at = self._time.milliseconds
+            self.progressed_at = self._time.milliseconds
         if len(phase.in_flight) > 1:
             return super()._send_proposals(phase, proposed)
         (single,) = proposed
@@ -258,7 +258,7 @@ class LogProposer(Proposer):
         that time must count as latency, or the next timeout is too short, and each copy delays the value after it.
         """
         is_large = isinstance(self.phase, Leading) and self.phase.in_flight_bytes >= _LARGE_WINDOW_BYTES
-        began_at = self._progressed_at / 1000 if is_large and not self._timeout.sent_count else self._time.seconds
+        began_at = self.progressed_at / 1000 if is_large and not self._timeout.sent_count else self._time.seconds
         return StartTimer(RETRY, self._start_wait(began_at))
 
     def _start_wait(self, began_at: float) -> float:
@@ -291,7 +291,7 @@ class LogProposer(Proposer):
         """Resend only after a whole timeout without progress. Until then the acceptors are slow, and need no copies."""
         phase = self.phase
         is_overdue = self.next_slot < phase.resend_below if isinstance(phase, Leading) else isinstance(phase, Preparing)
-        progressed_at = self._progressed_at / 1000
+        progressed_at = self.progressed_at / 1000
         if not is_overdue or progressed_at <= self._timeout.last_sent_at:
             return super()._resend()
         due_at = progressed_at + self._start_wait(progressed_at)
@@ -318,6 +318,6 @@ class LogProposer(Proposer):
         """Advance past a slot that was chosen on the fast path. `clock` is the log's clock after that slot."""
         self.next_slot = slot + 1
         self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a fast path.
-        self._progressed_at = self._time.milliseconds
+        self.progressed_at = self._time.milliseconds
         self._executed_clock = clock
         self.clock = max(self.clock, clock)
