@@ -150,7 +150,10 @@ def _interpreter_as_before() -> Iterator[None]:
     thresholds, switch_seconds = gc.get_threshold(), sys.getswitchinterval()
     loggers = map(logging.getLogger, ("redpaxos", "redpaxos.transport", "pykka"))
     before = [(logger, logger.level, logger.handlers[:], logger.filters[:]) for logger in loggers]
+    disabled_level = logging.root.manager.disable
     yield
+    if logging.root.manager.disable != disabled_level:
+        logging.disable(disabled_level)
     gc.set_threshold(*thresholds)
     if sys.getswitchinterval() != switch_seconds:  # Setting it rounds it down.
         sys.setswitchinterval(switch_seconds)
