@@ -268,7 +268,7 @@ def test_slots_are_written_before_a_role_may_read_them():
 def test_a_poll_causes_a_write_only_if_a_role_reads_the_store(revision, is_gated, writes):
     first, second = (encode_batch(OTHER, (Command(name, b"1"),)) for name in "ab")
     stage = learner_of(first)
-    stage.actor._restore_gate.is_active = is_gated
+    stage.actor._restore_gate.is_active = is_gated  # noqa: SLF001 - as it is just after a restore.
     stage.play("client", ReadLog(7, revision, waits=True), target="n1" + LEARNER_SUFFIX, store="")
     stage.play("n2", Decided(OTHER, 1, second), target="learners")
     assert written_slots(stage) == writes
