@@ -80,6 +80,16 @@ def test_a_queued_copy_that_will_be_discarded_does_not_keep_out_the_next(interce
     assert stage.said.count(Accepted(BALLOT, 5, 5)) == 1
 
 
+def test_only_a_suspected_sender_is_remembered(interceptor):
+    stage = new_stage(interceptor)
+    stage.mailbox.put_local(LocalDelivery(LOG, Suspected("n3")))
+    stage.play("n2", ACCEPT)
+    (receipt,) = take_all(interceptor)
+    receipt.deliver()
+    stage.drain()
+    assert list(stage.actor._suspicions) == ["n3"]  # noqa: SLF001
+
+
 @pytest.fixture
 def start_actor(interceptor, monkeypatch):
     """Yield a function that starts the actor's thread. A cycle that waits for it in vain makes the test time out."""
