@@ -44,7 +44,7 @@ class Learner(Member):
 
     def __init_subclass__(cls, **options: Any) -> None:
         super().__init_subclass__(**options)
-        prefer_mixin(cls, Learner, "consume")
+        prefer_mixin(cls, "consume")
 
     def value(self, *, timeout: float | timedelta = 0.0) -> Any:
         """Return the chosen value. Raises UndecidedError if this learner knows none within `timeout` seconds.

@@ -3,8 +3,10 @@
 from dataclasses import MISSING, dataclass, fields
 from unittest import mock
 
+import pykka
 import pytest
 
+from redpaxos import textbook
 from redpaxos.textbook import Learner, memory_network
 
 
@@ -98,3 +100,95 @@ def test_a_star_import_has_no_fixture_that_overrides_a_conftests_network():
     names = {}
     exec("from redpaxos.simulation.pytest_plugin import *", names)
     assert [name for name in names if name.startswith("redpaxos_network")] == ["redpaxos_network"]
+
+
+@pytest.mark.parametrize("original", ["old", property(lambda _: "old")])
+def test_a_patch_of_a_mixins_data_reaches_the_learner(original):
+    class Flags:
+        consume = original
+
+    class Flagged(Learner, Flags):
+        pass
+
+    with Flagged.start(memory_network(), 1, [1]) as learner:
+        with mock.patch.object(Flags, "consume", "new"):
+            assert Flagged.consume == learner.consume == learner.proxy().consume.get() == "new"
+            learner.consume = "own"
+            assert learner.consume == "own"
+            del learner.consume
+        assert learner.consume == "old"
+
+
+@pytest.mark.parametrize("original", ["old", property(lambda _: "old")])
+@pytest.mark.parametrize("override", ["new", property(lambda _: "new"), lambda _: "new"])
+def test_a_diamond_overrides_the_data_of_a_mixin(original, override):
+    class Flags:
+        consume = original
+
+    class Special(Flags):
+        consume = override
+
+    class Flagged(Learner, Flags):
+        pass
+
+    class Both(Flagged, Special):
+        pass
+
+    with Both.start(memory_network(), 1, [1]) as learner:
+        if callable(override):
+            assert learner.consume() == learner.proxy().consume().get() == "new"
+        else:
+            assert learner.consume == learner.proxy().consume.get() == "new"
+
+
+def test_a_mixins_property_keeps_its_setter_and_deleter():
+    values = []
+
+    class Stack:
+        consume = property(lambda _: values[-1], lambda _, value: values.append(value), lambda _: values.pop())
+
+    class Stacked(Learner, Stack):
+        pass
+
+    learner = object.__new__(Stacked)
+    learner.consume = 1
+    learner.consume = 2
+    del learner.consume
+    assert (learner.consume, values) == (1, [1])
+
+
+def test_a_proxy_traverses_the_data_of_a_mixin():
+    class Holder:
+        consume = pykka.traversable(Mixin())
+
+    class Holding(Learner, Holder):
+        pass
+
+    with Holding.start(memory_network(), 1, [1]) as learner:
+        assert learner.proxy().consume.consume().get() == "mixin"
+
+
+def test_textbook_keeps_the_public_names_that_it_imported():
+    names = {
+        "Channels",
+        "Client",
+        "ConfigurationError",
+        "EventKind",
+        "Headers",
+        "Health",
+        "Iteration",
+        "MemoryHub",
+        "MemoryTransport",
+        "Node",
+        "ProtocolEvent",
+        "PubSub",
+        "Secret",
+        "Settings",
+        "SharedTransport",
+        "StorageError",
+        "Transport",
+        "TransportUrlError",
+        "draw_events",
+        "open_transport",
+    }
+    assert names <= set(dir(textbook)) - set(textbook.__all__)
