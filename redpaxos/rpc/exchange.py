@@ -4,8 +4,8 @@ from collections.abc import Callable
 from typing import Self
 
 from redpaxos.paxos.messages.wire import WireMessage
-from redpaxos.paxos.retry import RetryTimeout
-from redpaxos.rpc.connection import Connection, Response, topic_of
+from redpaxos.paxos.retry import Latency, RetryTimeout
+from redpaxos.rpc.connection import Connection, Listener, Response, topic_of
 
 LEAST_ATTEMPT_COUNT = 3
 """An extended timeout leaves time for this many attempts, because the slow node may have died since."""
@@ -53,3 +53,31 @@ class Exchange:
         if self._is_wanted(message):
             self._response = source, message
             self._timeout.answered(self._connection.loop.now)
+
+
+class TimedRequests:
+    """Numbers the attempts of a call that cannot use a late response, and times the responses until it is closed."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+        self._latency = Latency(is_eager=True)
+        self._listeners: dict[int, Listener] = {}
+
+    @property
+    def timeout_seconds(self) -> float:
+        """The wait that the earlier attempts would have needed, or 0 if none had a late response."""
+        return self._latency.timeout(self._connection.loop.now)
+
+    def next_number(self) -> int:
+        """Return the number of a request that is about to be sent."""
+        loop = self._connection.loop
+        sent_at = loop.now
+        number = next(self._connection.numbers)
+        self._listeners[number] = lambda *_: self._latency.observe(sent_at, sent_at, loop.now)
+        self._connection.listen(number, self._listeners[number])
+        return number
+
+    def close(self) -> None:
+        """Stop listening."""
+        for number, listener in self._listeners.items():
+            self._connection.stop_listening(number, listener)

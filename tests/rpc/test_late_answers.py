@@ -1,5 +1,7 @@
 """A client sends no copies while answers are merely late, and uses a late answer."""
 
+import pytest
+
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.reads import Answer
 from redpaxos.paxos.messages.wire import LogPage, Outcome, OutcomeKind, ReadLog, Submit
@@ -42,6 +44,25 @@ def test_a_page_that_arrives_during_the_next_search_is_used_and_extends_the_time
     rig.start(reads.read_page(LOG, ReadLog(8, 1), LogPage, "", 12.0))
     rig.sent()
     assert rig.wait_to_send() == 4, "time is left for other nodes"
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_a_linearizable_read_waits_beyond_its_backoff_only_after_a_late_page(is_late):
+    rig, requests = Rig(), {}
+    task = rig.start(rig.engine.reads.confirmed_page(ReadLog(0, 1), "n1", 60.0))
+    for tenth in range(200):
+        for _, message in rig.sent():
+            if isinstance(message, ReadLog):
+                requests[tenth] = message.number
+            else:
+                rig.receive("n1", Answer(message.number, True, b""))
+        if is_late and tenth - 50 in requests:
+            rig.receive("n1", LogPage(requests[tenth - 50], (), 1))
+        rig.wait(0.1)
+    if is_late:
+        assert task.take() == LogPage(max(requests.values()), (), 1)
+    else:
+        assert len(requests) == 12
 
 
 def test_a_watch_uses_changes_that_arrive_during_the_next_search():
