@@ -56,7 +56,7 @@ class Repair:
         self.damaged: dict[Damage, int] = {}
         self._attempt: _Attempt | None = None
         seconds = context.settings.retry_seconds * _TIMEOUT_FACTOR
-        self._timeout = RetryTimeout(seconds, 2 * seconds)
+        self._timeout = RetryTimeout(seconds, seconds)
 
     def add(self, damage: Damage) -> Effects:
         """Queue a damaged row, and start repairing it if the queue was empty."""
