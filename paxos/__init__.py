@@ -36,6 +36,7 @@ Shared definitions
     errors         the exceptions of this package
     releases       the release that introduced each feature
     retry          when an unanswered request is sent again
+    incoming_link  whether a requested page is still in transit
     settings       times and sizes that a deployment may change
 
 How a node runs its roles

@@ -111,16 +111,17 @@ class LeaderFastPath:
 
     def propose(self, call: Request) -> Effects:
         """Propose a call for which fits() is true. The effects contain only messages and timers."""
-        ballot = self._proposer.phase.ballot
-        slot = self._proposer.next_slot
+        proposer = self._proposer
+        ballot = proposer.phase.ballot
+        slot = proposer.next_slot
         # A batch carries the log's clock, the total time for which nodes have led. Replicas use it to expire sessions
         # and keys.
         if isinstance(call, Call):
-            value = encode_batch(ballot, call.actions, self._proposer.advance_clock())
+            value = encode_batch(ballot, call.actions, proposer.advance_clock())
         else:
-            time = self._proposer.majority_clock.time_for_next_batch()
-            value = encode_batch(ballot, call.commands, self._proposer.advance_clock(), time)
-        self._proposer.progressed_at = self._time.milliseconds
+            time = proposer.majority_clock.time_for_next_batch()
+            value = encode_batch(ballot, call.commands, proposer.advance_clock(), time)
+        proposer.progressed_at = self._time.milliseconds
         self._call = call
         # Nothing else is in flight, so the last field tells the acceptors that every slot below this one is chosen.
         self._accept = Accept(ballot, slot, value, slot)

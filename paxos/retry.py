@@ -1,8 +1,8 @@
 """When to send an unanswered request again. Nodes and clients share these rules.
 
 A fixed timeout buries a slow link or a slow actor under copies, each of which delays the next answer further. So the
-timeout grows with each retry, and starts from the time that recent answers have taken. Where answers are prompt, a lost
-message is still retried after the first timeout. docs/internals/protocol.md#retry-timers lists the timers.
+timeout follows the time that recent answers have taken, and some also grow with each retry. Where answers are prompt, a
+lost message is still retried after the first timeout. docs/internals/protocol.md#retry-timers lists the timers.
 
 Callers pass in the time, in seconds of a monotonic clock.
 """
@@ -41,9 +41,12 @@ class Latency:
         self._late_at = 0.0
         self._is_confirmed = False
 
-    def timeout(self, now: float) -> float:
-        """Return the wait after which an answer is overdue, or 0 if recent answers were not late."""
-        return 2 * self._seconds if self._is_confirmed and now < self.expires_at else 0.0
+    def timeout(self, now: float, *, is_costly: bool = False) -> float:
+        """Return the wait after which an answer is overdue, or 0 if recent answers were not late.
+
+        If a needless copy `is_costly`, one late answer is enough.
+        """
+        return 2 * self._seconds if (self._is_confirmed or is_costly) and now < self.expires_at else 0.0
 
     def observe(self, first_sent_at: float, last_sent_at: float, now: float) -> None:
         """Record an answer, which may belong to any copy of its request.
@@ -82,17 +85,18 @@ class RetryTimeout:
         self.last_sent_at = 0.0
         self._first_sent_at = 0.0
         self._first_seconds = first_seconds
+        # The timeout that duplicates have called for.
+        self._least_seconds = 0.0
         self._longest_seconds = max(first_seconds, longest_seconds)
 
-    def sent(self, now: float, *, backs_off: bool = True) -> float:
-        """Record that the request was sent, and return its timeout. With `backs_off`, retries double the total wait."""
+    def sent(self, now: float, *, is_costly: bool = False) -> float:
+        """Record that the request was sent, and return its timeout. See Latency.timeout() for `is_costly`."""
         if not self.sent_count:
             self._first_sent_at = now
         self.last_sent_at = now
-        longest_seconds = self._longest_seconds if backs_off else self._first_seconds
-        backoff_seconds = backoff(self._first_seconds, longest_seconds, max(0, self.sent_count - 1))
+        backoff_seconds = backoff(self._first_seconds, self._longest_seconds, max(0, self.sent_count - 1))
         self.sent_count += 1
-        self.seconds = max(backoff_seconds, self.latency.timeout(now))
+        self.seconds = max(backoff_seconds, self._least_seconds, self.latency.timeout(now, is_costly=is_costly))
         return self.seconds
 
     def answered(self, now: float) -> None:
@@ -101,7 +105,14 @@ class RetryTimeout:
             self.latency.observe(self._first_sent_at, self.last_sent_at, now)
         self.cancel()
 
+    def note_duplicate(self, longest_seconds: float) -> None:
+        """Double the timeout of a retried request, because a duplicate shows that answers are late and not lost."""
+        if self.sent_count > 1:
+            self._least_seconds = backoff(self.seconds, longest_seconds)
+            self.seconds = max(self.seconds, self._least_seconds)
+
     def cancel(self) -> None:
         """End the pending request without an answer."""
         self.sent_count = 0
         self.seconds = self._first_seconds
+        self._least_seconds = 0.0

@@ -13,7 +13,6 @@ Only one page is in flight, which bounds both Redis's buffer and the time for wh
 learner requests the next page before it stores the current one, so the two nodes work in parallel.
 """
 
-from math import inf
 from typing import assert_never, get_args
 
 from msgspec.structs import replace
@@ -23,6 +22,7 @@ from redpaxos.paxos.consensus.page_sources import PageSources
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.incoming_link import IncomingLink
 from redpaxos.paxos.messages.local import Chosen, Expired, Forget, LocalMessage, SlotsSkipped, Trimmed
 from redpaxos.paxos.messages.replicas import SnapshotPage, SnapshotSaved
 from redpaxos.paxos.messages.wire import (
@@ -63,10 +63,8 @@ CATCH_UP = "catch-up"
 NEXT_PAGE = "next-page"
 """The name of the timer for the pause between two pages."""
 
-# Without any answer, the timeout of a request grows to this many times `retry_seconds`.
-_LONGEST_TIMEOUT_FACTOR = 2
-# A page in transit is assumed to hold up the leader's heartbeats for at most this long.
-_LONGEST_SILENCE_SECONDS = 5.0
+# Duplicate pages raise the timeout of a request up to this many times `retry_seconds`.
+_LONGEST_TIMEOUT_FACTOR = 4
 # After this many timeouts at one slot, a learner that lacks only the numbering sends the value to the others.
 _OFFER_TIMEOUT_COUNT = 4
 # A learner without state truncates its log each time that it has fetched this much.
@@ -90,10 +88,9 @@ class CatchingUpLearner(Learner):
         self._numbered_end = store_reader.horizon(group).end_slot if group == LOG else 0
         self._time = context.time
         self._sources = PageSources()
-        longest_seconds = _LONGEST_TIMEOUT_FACTOR * context.settings.retry_seconds
-        self._timeout = RetryTimeout(context.settings.fetch_backoff_seconds, longest_seconds, Latency(is_eager=True))
-        # When the last heartbeat arrived from another node, unless an acceptor has lost that leader since.
-        self._heartbeat_at = -inf
+        seconds = context.settings.fetch_backoff_seconds
+        self._timeout = RetryTimeout(seconds, seconds, Latency(is_eager=True))
+        self._link = IncomingLink(context)
         # Whether the last request went to a learner that had just reported the slots, and so is likely to send them.
         self._expects_page = False
         # An acceptor has dropped its votes below this slot, and its node may have no learner to ask.
@@ -129,11 +126,10 @@ class CatchingUpLearner(Learner):
             case AskChosen():
                 return self._answer(source, message)
             case Heartbeat():
-                self._heartbeat_at = -inf if source == self._node else self._time.milliseconds / 1000
+                self._link.handle(source, message)
                 return self._note_chosen_end(source, message.chosen_through)
             case ProbeReply():
-                if not message.hears_leader and source != self._node:
-                    self._heartbeat_at = -inf
+                self._link.handle(source, message)
                 # No pre-vote has the number 0 (Acceptor._refer_to_learner).
                 if message.number == 0:
                     self._dropped_end = max(self._dropped_end, message.chosen_through)
@@ -167,8 +163,7 @@ class CatchingUpLearner(Learner):
 
     def settle(self, slot: int) -> None:
         """Advance past a slot whose votes were counted by the leader's fast path (paxos/fast_path.py)."""
-        self.next_slot = slot + 1
-        self.known_end = slot + 1
+        self.next_slot = self.known_end = slot + 1
 
     # ---- detecting a gap ---------------------------------------------------------------------------------------------
 
@@ -227,7 +222,7 @@ class CatchingUpLearner(Learner):
         if expiry.timer != CATCH_UP:
             return NOTHING
         if is_behind and self.next_slot == self._waiting_at:
-            if self._is_page_in_transit():
+            if self._timeout.sent_count and self._link.is_busy():
                 return self._wait_again()
             self._is_fetching = False
             if self._was_declined:
@@ -240,12 +235,6 @@ class CatchingUpLearner(Learner):
         self._timeout_count = 0
         self._sources.begin_round()
         return self._wait_again()
-
-    def _is_page_in_transit(self) -> bool:
-        """Return whether the heartbeats have stopped since a request, as they do behind a large page on a slow link."""
-        silent_seconds = self._time.seconds - self._heartbeat_at
-        is_silent = 1.5 * self._settings.heartbeat_seconds < silent_seconds < _LONGEST_SILENCE_SECONDS
-        return is_silent and self._timeout.sent_count > 0
 
     def _offer_next(self) -> Effects:
         """Send the next slot's chosen value to all learners, if this one knows it and waits for its numbering.
@@ -265,7 +254,7 @@ class CatchingUpLearner(Learner):
         """
         # Without a leader, an election may be waiting for these slots, so each source gets only the short wait.
         is_first_choice = target == self._sources.live_learner and not self._timeout_count
-        self._expects_page = is_first_choice and self._heartbeat_at > -inf
+        self._expects_page = is_first_choice and self._link.has_leader
         self._was_declined = False
         self._sources.note_asked(target)
         self._timeout.sent(self._time.seconds)
@@ -313,7 +302,8 @@ class CatchingUpLearner(Learner):
                 self._note_vote(vote.slot, vote.ballot, acceptor)
         chosen = self._deliver_chosen()
         if self.next_slot == former_next_slot:
-            return self._note_useless(sum([len(vote.value) for vote in page.votes]))
+            first_slot = page.votes[0].slot if page.votes else self.next_slot
+            return self._note_useless(first_slot, sum([len(vote.value) for vote in page.votes]))
         if self._is_fetching:
             # The votes are late, and a learner's next page is already requested.
             return chosen
@@ -328,11 +318,13 @@ class CatchingUpLearner(Learner):
         self._sources.begin_round()
         self._waiting_at = -1
 
-    def _note_useless(self, page_bytes: int) -> Effects:
+    def _note_useless(self, first_slot: int, page_bytes: int) -> Effects:
         """Handle a page without a new slot. The awaited page may be queued behind it, so its wait starts again."""
         self._was_declined = page_bytes < LARGE_PAGE_BYTES
         if self._was_declined or not self._timeout.sent_count:
             return NOTHING
+        if first_slot < self.next_slot:
+            self._timeout.note_duplicate(_LONGEST_TIMEOUT_FACTOR * self._settings.retry_seconds)
         return self._wait_again()
 
     def _fits_known_value(self, vote: Vote) -> bool:
@@ -361,7 +353,7 @@ class CatchingUpLearner(Learner):
         page_bytes = sum([len(value) for _, value in page.values])
         # The page contained no new slot, so the next request is left to the catch-up timer.
         if self.next_slot == former_next_slot:
-            return effects + self._note_useless(page_bytes) + self._note_chosen_end(source, page.end)
+            return effects + self._note_useless(page.first_slot, page_bytes) + self._note_chosen_end(source, page.end)
         self._note_answer()
         self._fetched_bytes = self._fetched_bytes + page_bytes if self.next_slot < page.end else 0
         if self._fetched_bytes >= _TRUNCATION_BYTES and self._fetched_bytes % _TRUNCATION_BYTES < page_bytes:

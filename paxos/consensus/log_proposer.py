@@ -12,6 +12,7 @@ from redpaxos.paxos.consensus.majority_clock import MajorityClock
 from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
 from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, proposing
+from redpaxos.paxos.consensus.repeated_votes import RepeatedVotes
 from redpaxos.paxos.consensus.stale_stores import other_value_error
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, upgrade_for_next_batch
@@ -30,7 +31,7 @@ from redpaxos.paxos.messages.local import (
     Withdraw,
     Withdrawn,
 )
-from redpaxos.paxos.messages.wire import Accept, Promise
+from redpaxos.paxos.messages.wire import Accept, Accepted, Promise
 from redpaxos.paxos.retry import RetryTimeout
 from redpaxos.paxos.settings import batch_limit
 from redpaxos.paxos.slots.batch import encode_batch
@@ -38,12 +39,19 @@ from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import LogCommand
 
 LogProposerMessage = (
-    PhaseMessage | Chosen | Executed | Propose | Piggyback | Withdraw | PauseProposing | ResumeProposing | Expired
+    PhaseMessage
+    | Accepted
+    | Chosen
+    | Executed
+    | Propose
+    | Piggyback
+    | Withdraw
+    | PauseProposing
+    | ResumeProposing
+    | Expired
 )
 
 _COMMAND_TYPES = frozenset(get_args(LogCommand))
-# Without any answer, the retry timeout grows to this many times `retry_seconds`.
-_LONGEST_TIMEOUT_FACTOR = 4
 # With this much in flight, a needless copy may delay the next proposal.
 _LARGE_WINDOW_BYTES = 16 * 1024
 
@@ -65,6 +73,10 @@ class LogProposer(Proposer):
         super().__init__(group, context, store_reader, ProposalQueue(batch_limit(context.settings)), first_ballots)
         self._context = context
         self._time = context.time
+        # Silence does not extend the timeout, so an actor may drop many copies without making the caller time out.
+        self._timeout = RetryTimeout(context.settings.retry_seconds, context.settings.retry_seconds)
+        # Exists only while large values need copies.
+        self._repeated_votes: RepeatedVotes | None = None
         # The role group must include these two as roles, because they handle the acceptors' replies.
         self.thrifty_quorum = ThriftyQuorum(context)
         self.majority_clock = MajorityClock(context)
@@ -74,8 +86,6 @@ class LogProposer(Proposer):
         self._executed_clock = clock
         # This node's own time when the log's clock last advanced; -1 before the first batch of a term.
         self._advanced_at = -1
-        retry_seconds = context.settings.retry_seconds
-        self._timeout = RetryTimeout(retry_seconds, _LONGEST_TIMEOUT_FACTOR * retry_seconds)
         # When a slot was last learned, a promise arrived, or a proposal entered an empty window, in milliseconds.
         self.progressed_at = 0
 
@@ -90,10 +100,14 @@ class LogProposer(Proposer):
     def handle(self, source: str, message: LogProposerMessage) -> Effects:
         """Handle new actions, learned slots, and the messages of both phases."""
         match message:
+            case Accepted():
+                if self._repeated_votes is not None:
+                    self._repeated_votes.note_vote(source, message)
+                return NOTHING
             case Chosen():
                 self.progressed_at = self._time.milliseconds
                 effects = self._chosen(message)
-                return effects + self._end_timeout() if self._timeout.sent_count else effects
+                return effects + self._end_timeout(message.slot) if self._timeout.sent_count else effects
             case Executed():
                 self._executed_clock = message.clock
                 # A leader's clock is ahead of the executed slots, and must not go back.
@@ -257,28 +271,27 @@ class LogProposer(Proposer):
         A proposal does not restart a running timer, so it may have waited for a whole timeout already. For large values
         that time must count as latency, or the next timeout is too short, and each copy delays the value after it.
         """
-        is_large = isinstance(self.phase, Leading) and self.phase.in_flight_bytes >= _LARGE_WINDOW_BYTES
-        began_at = self.progressed_at / 1000 if is_large and not self._timeout.sent_count else self._time.seconds
-        return StartTimer(RETRY, self._start_wait(began_at))
+        is_large = self._is_window_large()
+        has_waited = is_large and isinstance(self.phase, Leading) and not self._timeout.sent_count
+        began_at = self.progressed_at / 1000 if has_waited else self._time.seconds
+        return StartTimer(RETRY, self._timeout.sent(began_at, is_costly=is_large))
 
-    def _start_wait(self, began_at: float) -> float:
-        """Return the next timeout. Unless large values are in flight, it grows only with late answers.
-
-        Small copies cost little, and an actor may drop many in a row without making the caller time out.
-        """
+    def _is_window_large(self) -> bool:
         phase = self.phase.leading if isinstance(self.phase, Preparing) else self.phase
-        is_large = isinstance(phase, Leading) and phase.in_flight_bytes >= _LARGE_WINDOW_BYTES
-        return self._timeout.sent(began_at, backs_off=is_large)
+        return isinstance(phase, Leading) and phase.in_flight_bytes >= _LARGE_WINDOW_BYTES
 
     def _become_idle(self) -> Effects:
         self._timeout.cancel()
+        self._repeated_votes = None
         return super()._become_idle()
 
-    def _end_timeout(self) -> Effects:
+    def _end_timeout(self, slot: int) -> Effects:
         """Learn from the first slot since the retry timer started.
 
         Unless answers are prompt, the timer starts again. It then times a whole slot, with the current timeout.
         """
+        if self._repeated_votes is not None and not self._repeated_votes.note_chosen(slot):
+            self._repeated_votes = None
         was_extended = self._timeout.seconds > self._settings.retry_seconds
         self._timeout.answered(self._time.seconds)
         is_late = self._time.seconds < self._timeout.latency.expires_at
@@ -292,10 +305,14 @@ class LogProposer(Proposer):
         phase = self.phase
         is_overdue = self.next_slot < phase.resend_below if isinstance(phase, Leading) else isinstance(phase, Preparing)
         progressed_at = self.progressed_at / 1000
-        if not is_overdue or progressed_at <= self._timeout.last_sent_at:
-            return super()._resend()
-        due_at = progressed_at + self._start_wait(progressed_at)
-        return Effects(timers=(StartTimer(RETRY, max(0.0, due_at - self._time.seconds)),))
+        is_large = self._is_window_large()
+        if is_overdue and progressed_at > self._timeout.last_sent_at:
+            due_at = progressed_at + self._timeout.sent(progressed_at, is_costly=is_large)
+            return Effects(timers=(StartTimer(RETRY, max(0.0, due_at - self._time.seconds)),))
+        if is_overdue and is_large:
+            self._repeated_votes = self._repeated_votes or RepeatedVotes(self._time, self._timeout.latency)
+            self._repeated_votes.note_resent()
+        return super()._resend()
 
     # ---- for the leader's fast path (paxos/fast_path.py), which proposes one operation without this role ---------
 
@@ -316,8 +333,7 @@ class LogProposer(Proposer):
 
     def settle(self, slot: int, clock: int) -> None:
         """Advance past a slot that was chosen on the fast path. `clock` is the log's clock after that slot."""
-        self.next_slot = slot + 1
-        self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a fast path.
+        self.next_slot = self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a fast path.
         self.progressed_at = self._time.milliseconds
         self._executed_clock = clock
         self.clock = max(self.clock, clock)

@@ -20,6 +20,7 @@ from msgspec import Struct
 from redpaxos.paxos.context import CycleTime, NodeContext
 from redpaxos.paxos.effects import LEARNERS, NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.errors import MissingMachineError
+from redpaxos.paxos.incoming_link import IncomingLink
 from redpaxos.paxos.messages.local import Begin, Executed, Expired, MissingState, Restored, SlotsSkipped
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
@@ -177,9 +178,11 @@ class SnapshotTransfer:
         # Whether the response to the last request is complete.
         self._is_answered = True
         self._time = context.time
+        # The role group must include this as a role.
+        self.link = IncomingLink(context)
         # The wait for the next page.
         seconds = self._settings.retry_seconds
-        self._timeout = RetryTimeout(seconds, _MAX_RETRY_FACTOR * seconds, Latency(is_eager=True))
+        self._timeout = RetryTimeout(seconds, seconds, Latency(is_eager=True))
         # The number of requests since the last response.
         self._unanswered_count = 0
         # Sources that stopped responding or have a corrupt snapshot. They are retried if all others fail.
@@ -195,7 +198,7 @@ class SnapshotTransfer:
                 return sending_local(MissingState(self._from_slot, self._replica.problem)) + self._ask()
             case Expired():
                 # After the last part, there is nothing more to request.
-                return self._ask() if message.timer == ASK and self._last is None else NOTHING
+                return self._expired() if message.timer == ASK and self._last is None else NOTHING
             case SlotsSkipped():
                 # The log now starts at a later slot. Its end has also advanced, so the last part may be ready to store.
                 self._from_slot = max(self._from_slot, message.end_slot)
@@ -215,6 +218,10 @@ class SnapshotTransfer:
                 return sending(source, Answer(message.number, known=False, body=b""))
             case _:
                 assert_never(message)
+
+    def _expired(self) -> Effects:
+        is_in_transit = not self._is_answered and self.link.is_busy()
+        return self._ask_later() if is_in_transit else self._ask()
 
     def _ask(self) -> Effects:
         """Request the next pages. After several requests without a response, broadcast to all replicas."""
@@ -277,6 +284,7 @@ class SnapshotTransfer:
             self._content = b""
         copier = self._copier
         if copier is None or not self._is_next(page, copier):
+            self._timeout.note_duplicate(_MAX_RETRY_FACTOR * self._settings.retry_seconds)
             return self._drop_page(page)
         self._unanswered_count = 0
         self._content += page.content

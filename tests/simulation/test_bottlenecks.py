@@ -124,6 +124,15 @@ def test_a_large_value_that_closely_follows_an_election_starts_no_flood_of_copie
     assert result.violation is None, result.report()
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("seconds", [0.25, 0.5, 0.75])
+def test_acceptors_that_take_a_multiple_of_the_timeout_get_no_flood_of_copies(seconds):
+    plan = first_plan(bottlenecks.slow_acceptors)
+    slow = tuple(replace(acceptor, message_seconds=seconds) for acceptor in plan.bottlenecks)
+    result = run(plan=replace(plan, bottlenecks=slow))
+    assert result.violation is None, result.report()
+
+
 @pytest.mark.prove
 def test_the_ideal_bytes_are_those_of_a_run_without_a_bottleneck():
     for plan in map(first_plan, KINDS):

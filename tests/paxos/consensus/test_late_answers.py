@@ -12,12 +12,13 @@ from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, Propose, StartCampaign
-from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, ProbeReply, Promise, Vote, VotesPage
+from redpaxos.paxos.messages.wire import Accepted, ChosenPage, Heartbeat, ProbeReply, Promise, Vote, VotesPage
 from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, started
 from tests.paxos.consensus.proposers import leading
 
 VALUE = batch(BLUE)
-LARGE = replace(BLUE, value=bytes(100_000))
+LARGE = replace(BLUE, value=bytes(20_000))
+LARGE_VALUE = batch(LARGE)
 
 
 @pytest.fixture
@@ -28,7 +29,7 @@ def time():
 @pytest.fixture
 def proposer(time):
     """A leader with three slots in flight since the time 0."""
-    return leading(*(Vote(slot, Ballot(1, "p0"), VALUE) for slot in range(3)), time=time)
+    return leading_with(VALUE, time)
 
 
 @pytest.fixture
@@ -38,6 +39,10 @@ def learner(time):
     learner.handle("p1", Heartbeat(FIRST, 9000))
     assert asked(learner) == ["p1"]
     return learner
+
+
+def leading_with(value, time):
+    return leading(*(Vote(slot, Ballot(1, "p0"), value) for slot in range(3)), time=time)
 
 
 def asked(learner):
@@ -64,21 +69,52 @@ def test_a_leader_resends_only_after_a_whole_timeout_without_progress(proposer, 
     assert [send.message.slot for send in proposer.handle("p1", Expired(RETRY)).send] == [1, 2]
 
 
-@pytest.mark.parametrize(("answer_milliseconds", "next_timeout"), [(1, 0.25), (900, 2.8)])
-def test_a_leader_keeps_a_long_timeout_only_if_answers_stay_late(time, answer_milliseconds, next_timeout):
-    value = batch(LARGE)
-    proposer = leading(*(Vote(slot, Ballot(1, "p0"), value) for slot in range(3)), time=time)
-    for milliseconds in (250, 500, 1000):
-        time.milliseconds = milliseconds
-        assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == time.seconds
+@pytest.mark.parametrize(("answer_milliseconds", "next_timeout"), [(1, 0.25), (200, 0.9)])
+def test_large_values_wait_longer_after_one_late_answer(time, answer_milliseconds, next_timeout):
+    proposer = leading_with(LARGE_VALUE, time)
+    time.milliseconds = 250
+    proposer.handle("p1", Expired(RETRY))
     time.milliseconds += answer_milliseconds
-    assert started(proposer.handle("p1", Chosen(0, FIRST, value)))[RETRY].after_seconds == 0.25
-    time.milliseconds += answer_milliseconds
-    proposer.handle("p1", Chosen(1, FIRST, value))
+    proposer.handle("p1", Chosen(0, FIRST, LARGE_VALUE))
+    time.milliseconds += 250
+    proposer.handle("p1", Expired(RETRY))
     assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == pytest.approx(next_timeout)
 
 
-def test_small_proposals_keep_their_interval_however_many_copies_are_lost(proposer, time):
+@pytest.mark.parametrize(
+    ("voter", "slot", "next_timeout"),
+    [("a2", 0, 1.0), ("a1", 0, 0.25), ("a3", 0, 0.25), ("a2", 1, 0.25)],
+    ids=["repeated", "an earlier voter", "a slow minority", "the next slot"],
+)
+def test_a_repeated_vote_shows_that_the_quorum_was_late(time, voter, slot, next_timeout):
+    proposer = leading_with(LARGE_VALUE, time)
+    time.milliseconds = 250
+    proposer.handle("p1", Expired(RETRY))
+    for acceptor in ("a1", "a2"):
+        proposer.handle(acceptor, Accepted(FIRST, 0, 0))
+    proposer.handle("p1", Chosen(0, FIRST, LARGE_VALUE))
+    time.milliseconds = 750
+    proposer.handle(voter, Accepted(FIRST, slot, slot))
+    assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == next_timeout
+
+
+def test_a_repeated_vote_is_ignored_once_a_later_slot_has_needed_no_copy(time):
+    proposer = leading_with(LARGE_VALUE, time)
+    time.milliseconds = 250
+    proposer.handle("p1", Expired(RETRY))
+    time.milliseconds = 260
+    for slot in range(2):
+        proposer.handle("a2", Accepted(FIRST, slot, slot))
+        proposer.handle("p1", Chosen(slot, FIRST, LARGE_VALUE))
+    time.milliseconds = 5000
+    proposer.handle("a2", Accepted(FIRST, 0, 0))
+    proposer.handle("p1", Expired(RETRY))
+    assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == 0.25
+
+
+@pytest.mark.parametrize("value", [VALUE, LARGE_VALUE], ids=["small", "large"])
+def test_proposals_keep_their_interval_however_many_copies_are_lost(time, value):
+    proposer = leading_with(value, time)
     for _ in range(40):
         time.milliseconds += 250
         resent = proposer.handle("p1", Expired(RETRY))
@@ -167,6 +203,18 @@ def test_a_large_duplicate_restarts_the_wait_for_the_next_page(learner):
     repeated = learner.handle("p2", page)
     assert (repeated.send, list(started(repeated))) == ((), [CATCH_UP])
     assert learner.handle("p2", ChosenPage(0, ((FIRST, VALUE),), 9000)) == NOTHING
+
+
+@pytest.mark.parametrize(("slot", "timeouts"), [(0, [0.05, 0.1, 0.2, 0.4]), (1, [0.05] * 4)])
+def test_a_learner_backs_off_for_duplicates_but_not_for_the_votes_of_a_minority(learner, slot, timeouts):
+    learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9000))
+    for seconds in timeouts:
+        assert started(learner.handle("n9", Expired(CATCH_UP)))[CATCH_UP].after_seconds == seconds
+        learner.handle("a1", VotesPage((Vote(slot, FIRST, LARGE_VALUE),)))
+
+
+def test_a_learner_keeps_its_interval_however_many_requests_are_lost(learner):
+    assert {started(learner.handle("n9", Expired(CATCH_UP)))[CATCH_UP].after_seconds for _ in range(40)} == {0.05}
 
 
 def test_a_learner_returns_from_the_votes_to_a_leader_that_is_alive(learner):

@@ -66,8 +66,8 @@ def test_a_stuck_learner_asks_the_nodes_ahead_in_turn_and_then_the_acceptors() -
     assert asked == [
         sending("p2", AskChosen(0)) + waiting(SETTINGS.retry_seconds),
         sending("p1", AskChosen(0)) + WAIT,
-        sending(ACCEPTORS, AskVotes(0, 4)) + waiting(0.1),
-        sending("p2", AskChosen(0)) + waiting(0.2),
+        sending(ACCEPTORS, AskVotes(0, 4)) + WAIT,
+        sending("p2", AskChosen(0)) + WAIT,
     ]
 
 
