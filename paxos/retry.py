@@ -7,6 +7,8 @@ lost message is still retried after the first timeout. docs/internals/protocol.m
 Callers pass in the time, in seconds of a monotonic clock.
 """
 
+from math import inf
+
 LARGE_PAGE_BYTES = 16 * 1024
 """A useless page of this size may have delayed the awaited one, whose wait then starts again."""
 
@@ -75,8 +77,22 @@ class Latency:
 class RetryTimeout:
     """The timeout of one request at a time. Concurrent requests each have their own, and may share a `latency`."""
 
-    def __init__(self, first_seconds: float, longest_seconds: float, latency: Latency | None = None) -> None:
-        """Only late answers, and no mere silence, raise the timeout above `longest_seconds`."""
+    def __init__(
+        self,
+        first_seconds: float,
+        longest_seconds: float,
+        latency: Latency | None = None,
+        *,
+        patience_seconds: float = inf,
+    ) -> None:
+        """Only late or duplicate answers, and no mere silence, raise the timeout above `longest_seconds`.
+
+        The latency no longer counts once a request has waited for `patience_seconds`. Retries then come twice as often,
+        until they have made up for the extra wait.
+        """
+        self._patience_seconds = patience_seconds
+        # How much longer the pending request has waited than its backoff alone would have.
+        self._extra_seconds = 0.0
         self.latency = latency or Latency()
         # How often the pending request was sent; 0 if there is none.
         self.sent_count = 0
@@ -93,10 +109,16 @@ class RetryTimeout:
         """Record that the request was sent, and return its timeout. See Latency.timeout() for `is_costly`."""
         if not self.sent_count:
             self._first_sent_at = now
+            self._extra_seconds = 0.0
         self.last_sent_at = now
         backoff_seconds = backoff(self._first_seconds, self._longest_seconds, max(0, self.sent_count - 1))
         self.sent_count += 1
-        self.seconds = max(backoff_seconds, self._least_seconds, self.latency.timeout(now, is_costly=is_costly))
+        left_seconds = self._first_sent_at + self._patience_seconds - now
+        adapted_seconds = min(self.latency.timeout(now, is_costly=is_costly), left_seconds)
+        self.seconds = max(backoff_seconds, self._least_seconds, adapted_seconds)
+        if left_seconds <= 0:
+            self.seconds -= min(self._extra_seconds, backoff_seconds / 2)
+        self._extra_seconds += self.seconds - backoff_seconds
         return self.seconds
 
     def answered(self, now: float) -> None:

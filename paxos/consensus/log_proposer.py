@@ -52,6 +52,9 @@ LogProposerMessage = (
 )
 
 _COMMAND_TYPES = frozenset(get_args(LogCommand))
+# Late answers hold back the copies of a proposal for at most this many times `retry_seconds`. If the proposal was lost
+# after all, it still gets as many attempts within a call's default timeout.
+_PATIENCE_FACTOR = 12
 # With this much in flight, a needless copy may delay the next proposal.
 _LARGE_WINDOW_BYTES = 16 * 1024
 
@@ -73,8 +76,9 @@ class LogProposer(Proposer):
         super().__init__(group, context, store_reader, ProposalQueue(batch_limit(context.settings)), first_ballots)
         self._context = context
         self._time = context.time
+        seconds = context.settings.retry_seconds
         # Silence does not extend the timeout, so an actor may drop many copies without making the caller time out.
-        self._timeout = RetryTimeout(context.settings.retry_seconds, context.settings.retry_seconds)
+        self._timeout = RetryTimeout(seconds, seconds, patience_seconds=_PATIENCE_FACTOR * seconds)
         # Exists only while large values need copies.
         self._repeated_votes: RepeatedVotes | None = None
         # The role group must include these two as roles, because they handle the acceptors' replies.

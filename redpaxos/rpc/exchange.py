@@ -60,12 +60,12 @@ class TimedRequests:
 
     def __init__(self, connection: Connection) -> None:
         self._connection = connection
-        self._latency = Latency(is_eager=True)
+        self._latency = Latency()
         self._listeners: dict[int, Listener] = {}
 
     @property
     def timeout_seconds(self) -> float:
-        """The wait that the earlier attempts would have needed, or 0 if none had a late response."""
+        """The wait that the earlier attempts would have needed, or 0 unless their responses were repeatedly late."""
         return self._latency.timeout(self._connection.loop.now)
 
     def next_number(self) -> int:

@@ -47,7 +47,7 @@ def test_a_page_that_arrives_during_the_next_search_is_used_and_extends_the_time
 
 
 @pytest.mark.parametrize("is_late", [False, True])
-def test_a_linearizable_read_waits_beyond_its_backoff_only_after_a_late_page(is_late):
+def test_a_linearizable_read_waits_beyond_its_backoff_only_after_late_pages(is_late):
     rig, requests = Rig(), {}
     task = rig.start(rig.engine.reads.confirmed_page(ReadLog(0, 1), "n1", 60.0))
     for tenth in range(200):

@@ -121,6 +121,20 @@ def test_proposals_keep_their_interval_however_many_copies_are_lost(time, value)
         assert (len(resent.send), started(resent)[RETRY].after_seconds) == (3, 0.25)
 
 
+@pytest.mark.parametrize("value", [VALUE, LARGE_VALUE], ids=["small", "large"])
+def test_late_answers_hold_back_the_copies_of_a_proposal_for_three_seconds_which_retries_make_up(time, value):
+    proposer = leading_with(value, time)
+    for slot in range(2):
+        time.milliseconds += 8000
+        chosen = proposer.handle("p1", Chosen(slot, FIRST, value))
+    assert started(chosen)[RETRY].after_seconds == 3
+    time.milliseconds += 3000
+    for seconds in [0.125] * 22 + [0.25] * 2:
+        resent = proposer.handle("p1", Expired(RETRY))
+        assert (len(resent.send), started(resent)[RETRY].after_seconds) == (1, seconds)
+        time.milliseconds += round(1000 * seconds)
+
+
 def test_a_campaign_keeps_its_interval_however_many_copies_are_lost(time):
     proposer = LogProposer(LOG, context(time=time), empty_store())
     proposer.handle("p1", StartCampaign(ZERO))
