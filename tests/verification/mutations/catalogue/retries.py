@@ -8,7 +8,7 @@ MUTANTS = (
     Mutant(
         "retries have fixed intervals",
         "RetryTimeout.sent",
-        "max(backoff_seconds, self.latency.timeout(now))",
+        "max(backoff_seconds, self._least_seconds, adapted_seconds)",
         "self._first_seconds",
         "retries do not fill a slow link with copies",
         f"{_WITHIN_BUDGET}[distant_acceptors]",
@@ -26,10 +26,18 @@ MUTANTS = (
     Mutant(
         "a learner asks again while a page holds up the heartbeats",
         "CatchingUpLearner._expired",
-        "if self._is_page_in_transit()",
-        "if False",
+        "self._link.is_busy()",
+        "False",
         "a learner does not flood its own link",
         f"{_WITHIN_BUDGET}[large_values]",
         "traffic",
+    ),
+    Mutant(
+        "a leader learns nothing from repeated votes",
+        "RepeatedVotes.note_vote",
+        "source == copy.acceptor",
+        "False",
+        "a late vote that closely follows a copy is not mistaken for a loss",
+        "tests/paxos/consensus/test_late_answers.py::test_a_repeated_vote_shows_that_the_quorum_was_late",
     ),
 )
