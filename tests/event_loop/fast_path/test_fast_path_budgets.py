@@ -97,6 +97,9 @@ def puts(redis_server, tmp_path_factory):
         # The transport has heartbeats of its own, and latency is sampled by time.
         patch.setattr(heartbeat, "BEAT_SECONDS", NEVER_SECONDS)
         patch.setattr("redpaxos.event_loop.metering.latency.SAMPLE_MILLISECONDS", 1000 * NEVER_SECONDS)
+        # On a busy machine the monitors would request reports faster than traced nodes answer, and votes would be late.
+        patch.setattr("redpaxos.node.monitor._CHECK_SECONDS", NEVER_SECONDS)
+        patch.setattr("redpaxos.paxos.retry.PROMPT_SECONDS", NEVER_SECONDS)
         threading.settrace(meter.note_call)
         stack.callback(threading.settrace, None)
         for name in NAMES:
