@@ -62,6 +62,11 @@ class Chronicle:
                 f"{len(self._done) + count - wanted} of {count} writes were done within {PATIENCE * timeout_seconds} s"
             )
 
+    def served_clients(self) -> set[str]:
+        """Return the client processes that have completed an operation."""
+        with self._changed:
+            return {client for (client, _), one in self._operations.items() if one.outcome is RecordedOutcome.DONE}
+
     def await_progress(self, since_nanoseconds: int, timeout_seconds: float) -> float:
         """Wait for a write that was invoked after this time, and return the seconds from then until its response."""
         first: list[int] = []

@@ -83,6 +83,8 @@ class DuplicateNodes:
     def return_beside_younger_cluster(self) -> list[str]:
         """Let nodes that never saw this cluster bootstrap another during an outage, and then start the members."""
         arena = self._arena
+        # A client trusts the first cluster that answers it, so one that is still starting would use the younger one.
+        eventually(lambda: arena.chronicle.served_clients() >= set(arena.clients))
         arena.kill(*arena.members)
         with self._beside() as younger, younger.client() as newcomer:
             younger.start()
