@@ -163,7 +163,8 @@ class CatchingUpLearner(Learner):
 
     def settle(self, slot: int) -> None:
         """Advance past a slot whose votes were counted by the leader's fast path (paxos/fast_path.py)."""
-        self.next_slot = self.known_end = slot + 1
+        self.next_slot = slot + 1
+        self.known_end = slot + 1
 
     # ---- detecting a gap ---------------------------------------------------------------------------------------------
 

@@ -337,7 +337,8 @@ class LogProposer(Proposer):
 
     def settle(self, slot: int, clock: int) -> None:
         """Advance past a slot that was chosen on the fast path. `clock` is the log's clock after that slot."""
-        self.next_slot = self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a fast path.
+        self.next_slot = slot + 1
+        self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a fast path.
         self.progressed_at = self._time.milliseconds
         self._executed_clock = clock
         self.clock = max(self.clock, clock)
