@@ -5,8 +5,9 @@ from math import inf
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects
 from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
+from redpaxos.paxos.retry import Latency
 
-# A page is assumed to hold up the heartbeats for at most this long.
+# A page is assumed to hold up the heartbeats for at most this long, unless earlier pages took longer.
 _LONGEST_SILENCE_SECONDS = 5.0
 
 
@@ -26,9 +27,11 @@ class IncomingLink:
         """Whether another node has sent a heartbeat, and no acceptor has lost that leader since."""
         return self._heartbeat_at > -inf
 
-    def is_busy(self) -> bool:
+    def is_busy(self, page_latency: Latency) -> bool:
         """Return whether the heartbeats have stopped, although the leader is not known to be gone."""
-        return 1.5 * self._heartbeat_seconds < self._time.seconds - self._heartbeat_at < _LONGEST_SILENCE_SECONDS
+        now = self._time.seconds
+        longest_seconds = max(_LONGEST_SILENCE_SECONDS, page_latency.timeout(now))
+        return 1.5 * self._heartbeat_seconds < now - self._heartbeat_at < longest_seconds
 
     def handle(self, source: str, message: Heartbeat | ProbeReply) -> Effects:
         """Record a sign that the leader is alive, or gone."""

@@ -12,6 +12,12 @@ from math import inf
 LARGE_PAGE_BYTES = 16 * 1024
 """A useless page of this size may have delayed the awaited one, whose wait then starts again."""
 
+PATIENCE_DIVISOR = 3
+"""A call's timeout divided by this is its patience, which leaves time to make up for the wait."""
+
+PATIENCE_SECONDS = 3.0
+"""The patience of a node, which does not know the caller's timeout. It suits the default timeout."""
+
 # A lower latency is not worth remembering, because it would extend no timeout.
 PROMPT_SECONDS = 0.02
 _LONGEST_LATENCY_SECONDS = 15.0
@@ -74,6 +80,27 @@ class Latency:
         self.expires_at = now + _LIFETIME_FACTOR * self._seconds
 
 
+class Patience:
+    """Limits how long late answers hold back the copies of one request, which may have been lost after all.
+
+    From `ends_at` on, retries come twice as often until they have made up for the extra wait. The request then has had
+    as many attempts as without adapting, and never more.
+    """
+
+    def __init__(self, ends_at: float) -> None:
+        self._ends_at = ends_at
+        self._extra_seconds = 0.0
+
+    def next_wait(self, now: float, usual_seconds: float, adapted_seconds: float = 0.0) -> float:
+        """Return how long to wait, given the timeouts that the backoff and the latency call for."""
+        if now < self._ends_at:
+            seconds = max(usual_seconds, min(adapted_seconds, self._ends_at - now))
+        else:
+            seconds = usual_seconds - min(self._extra_seconds, usual_seconds / 2)
+        self._extra_seconds = max(0.0, self._extra_seconds + (seconds - usual_seconds))
+        return seconds
+
+
 class RetryTimeout:
     """The timeout of one request at a time. Concurrent requests each have their own, and may share a `latency`."""
 
@@ -87,12 +114,10 @@ class RetryTimeout:
     ) -> None:
         """Only late or duplicate answers, and no mere silence, raise the timeout above `longest_seconds`.
 
-        The latency no longer counts once a request has waited for `patience_seconds`. Retries then come twice as often,
-        until they have made up for the extra wait.
+        Set `patience_seconds` if a call may be waiting for the request; see Patience.
         """
         self._patience_seconds = patience_seconds
-        # How much longer the pending request has waited than its backoff alone would have.
-        self._extra_seconds = 0.0
+        self._patience: Patience | None = None
         self.latency = latency or Latency()
         # How often the pending request was sent; 0 if there is none.
         self.sent_count = 0
@@ -105,20 +130,19 @@ class RetryTimeout:
         self._least_seconds = 0.0
         self._longest_seconds = max(first_seconds, longest_seconds)
 
-    def sent(self, now: float, *, is_costly: bool = False) -> float:
-        """Record that the request was sent, and return its timeout. See Latency.timeout() for `is_costly`."""
-        if not self.sent_count:
+    def sent(self, now: float, usual_seconds: float = 0.0, *, is_costly: bool = False) -> float:
+        """Record that the request was sent, and return its timeout.
+
+        A caller with its own backoff passes that as `usual_seconds`. See Latency.timeout() for `is_costly`.
+        """
+        if self._patience is None:
             self._first_sent_at = now
-            self._extra_seconds = 0.0
+            self._patience = Patience(now + self._patience_seconds)
         self.last_sent_at = now
         backoff_seconds = backoff(self._first_seconds, self._longest_seconds, max(0, self.sent_count - 1))
         self.sent_count += 1
-        left_seconds = self._first_sent_at + self._patience_seconds - now
-        adapted_seconds = min(self.latency.timeout(now, is_costly=is_costly), left_seconds)
-        self.seconds = max(backoff_seconds, self._least_seconds, adapted_seconds)
-        if left_seconds <= 0:
-            self.seconds -= min(self._extra_seconds, backoff_seconds / 2)
-        self._extra_seconds += self.seconds - backoff_seconds
+        usual_seconds = max(usual_seconds, backoff_seconds, self._least_seconds)
+        self.seconds = self._patience.next_wait(now, usual_seconds, self.latency.timeout(now, is_costly=is_costly))
         return self.seconds
 
     def answered(self, now: float) -> None:
@@ -135,6 +159,7 @@ class RetryTimeout:
 
     def cancel(self) -> None:
         """End the pending request without an answer."""
+        self._patience = None
         self.sent_count = 0
         self.seconds = self._first_seconds
         self._least_seconds = 0.0

@@ -37,7 +37,7 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
 )
 from redpaxos.paxos.releases import RESTORE_GATE_RELEASE
-from redpaxos.paxos.retry import LARGE_PAGE_BYTES, Latency, RetryTimeout
+from redpaxos.paxos.retry import LARGE_PAGE_BYTES, PATIENCE_SECONDS, Latency, RetryTimeout
 from redpaxos.paxos.settings import page_pause
 from redpaxos.paxos.slots.forms import can_be_executed, is_rewritten_by_truncation
 from redpaxos.paxos.slots.reading import learned_page, numbering_of
@@ -89,7 +89,7 @@ class CatchingUpLearner(Learner):
         self._time = context.time
         self._sources = PageSources()
         seconds = context.settings.fetch_backoff_seconds
-        self._timeout = RetryTimeout(seconds, seconds, Latency(is_eager=True))
+        self._timeout = RetryTimeout(seconds, seconds, Latency(is_eager=True), patience_seconds=PATIENCE_SECONDS)
         self._link = IncomingLink(context)
         # Whether the last request went to a learner that had just reported the slots, and so is likely to send them.
         self._expects_page = False
@@ -223,7 +223,7 @@ class CatchingUpLearner(Learner):
         if expiry.timer != CATCH_UP:
             return NOTHING
         if is_behind and self.next_slot == self._waiting_at:
-            if self._timeout.sent_count and self._link.is_busy():
+            if self._timeout.sent_count and self._link.is_busy(self._timeout.latency):
                 return self._wait_again()
             self._is_fetching = False
             if self._was_declined:

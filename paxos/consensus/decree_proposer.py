@@ -30,7 +30,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import Promise
-from redpaxos.paxos.retry import RetryTimeout, backoff
+from redpaxos.paxos.retry import PATIENCE_SECONDS, RetryTimeout, backoff
 from redpaxos.paxos.settings import Settings, batch_limit
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
@@ -68,7 +68,7 @@ class DecreeProposer(Proposer):
         # How often the retry timer was started in this campaign.
         self._resend_count = 0
         self._time = context.time
-        self._timeout = RetryTimeout(0.0, 0.0, context.decree_latency)
+        self._timeout = RetryTimeout(0.0, 0.0, context.decree_latency, patience_seconds=PATIENCE_SECONDS)
 
     def handle(self, source: str, message: DecreeProposerMessage) -> Effects:
         """Handle client requests, the decision, and the messages of both phases."""
@@ -229,4 +229,4 @@ class DecreeProposer(Proposer):
         resend_count = 0 if decides_members(self.group) else self._resend_count
         self._resend_count += 1
         seconds = retry_seconds(self._settings, resend_count)
-        return StartTimer(RETRY, max(seconds, self._timeout.sent(self._time.seconds)), jitter_seconds=seconds)
+        return StartTimer(RETRY, self._timeout.sent(self._time.seconds, seconds), jitter_seconds=seconds)

@@ -32,7 +32,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import Accept, Accepted, Promise
-from redpaxos.paxos.retry import RetryTimeout
+from redpaxos.paxos.retry import PATIENCE_SECONDS, RetryTimeout
 from redpaxos.paxos.settings import batch_limit
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
@@ -52,9 +52,6 @@ LogProposerMessage = (
 )
 
 _COMMAND_TYPES = frozenset(get_args(LogCommand))
-# Late answers hold back the copies of a proposal for at most this many times `retry_seconds`. If the proposal was lost
-# after all, it still gets as many attempts within a call's default timeout.
-_PATIENCE_FACTOR = 12
 # With this much in flight, a needless copy may delay the next proposal.
 _LARGE_WINDOW_BYTES = 16 * 1024
 
@@ -78,7 +75,7 @@ class LogProposer(Proposer):
         self._time = context.time
         seconds = context.settings.retry_seconds
         # Silence does not extend the timeout, so an actor may drop many copies without making the caller time out.
-        self._timeout = RetryTimeout(seconds, seconds, patience_seconds=_PATIENCE_FACTOR * seconds)
+        self._timeout = RetryTimeout(seconds, seconds, patience_seconds=PATIENCE_SECONDS)
         # Exists only while large values need copies.
         self._repeated_votes: RepeatedVotes | None = None
         # The role group must include these two as roles, because they handle the acceptors' replies.

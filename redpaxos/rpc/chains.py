@@ -28,17 +28,14 @@ async def submit_chain(engine: Engine, appends: Sequence[Append], timeout: float
     await engine.leaders.require_release(CHAIN_RELEASE, "importing entries", timeout)
     if engine.connection.release < HEADERS_RELEASE and any(has_headers(each.values) for each in appends):
         await engine.leaders.require_release(HEADERS_RELEASE, "importing headers", timeout)
-    latency = engine.connection.latencies[SubmitAppend]
-    seconds = max(_FIRST_ATTEMPT_SECONDS, min(latency.timeout(loop.now), timeout / 2))
+    seconds = _FIRST_ATTEMPT_SECONDS
     while loop.now < deadline:
         leader = engine.leaders.leader or await engine.leaders.find(leads, deadline)
         if leader is None:
             break
         request = SubmitAppend(appends[0], next(engine.connection.numbers), leader.incarnation, tuple(appends[1:]))
-        sent_at = loop.now
         outcomes = await _attempt(engine.connection, leader.node, request, min(deadline, loop.now + seconds))
         if settled := list(takewhile(lambda outcome: outcome.kind in _SETTLED, outcomes)):
-            latency.observe(sent_at, sent_at, loop.now)
             return settled
         engine.leaders.suspect(leader)
         if not outcomes:

@@ -7,9 +7,6 @@ from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.retry import Latency, RetryTimeout
 from redpaxos.rpc.connection import Connection, Listener, Response, topic_of
 
-LEAST_ATTEMPT_COUNT = 3
-"""An extended timeout leaves time for this many attempts, because the slow node may have died since."""
-
 
 class Exchange:
     """Keeps a response that arrives between two attempts, and adapts their timeout to the link.
@@ -40,13 +37,12 @@ class Exchange:
     def __exit__(self, *_: object) -> None:
         self._connection.stop_listening(self._topic, self._receive)
 
-    async def attempt(self, node: str, deadline: float, least_seconds: float) -> Response | None:
+    async def attempt(self, node: str, deadline: float, usual_seconds: float) -> Response | None:
         """Return the wanted response if it has arrived. Otherwise ask this node once, and return its response."""
         if self._response is not None:
             return self._response
         now = self._connection.loop.now
-        seconds = min(self._timeout.sent(now), (deadline - now) / LEAST_ATTEMPT_COUNT)
-        until = min(deadline, now + max(least_seconds, seconds))
+        until = min(deadline, now + self._timeout.sent(now, usual_seconds))
         return await self._connection.ask(node, self._request, until, group=self._group)
 
     def _receive(self, source: str, message: WireMessage) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.paxos.retry import Latency, RetryTimeout, backoff
+from redpaxos.paxos.retry import Latency, Patience, RetryTimeout, backoff
 
 
 def test_backoff_doubles_up_to_its_limit_after_any_number_of_retries():
@@ -62,3 +62,14 @@ def test_a_pause_on_a_distant_link_has_little_effect(durations):
         latency.observe(now, now, now + seconds)
         now += seconds
     assert latency.timeout(now) == pytest.approx(0.4)
+
+
+@pytest.mark.parametrize("adapted_seconds", [0, 0.4, 1.4, 2.9, 30])
+@pytest.mark.parametrize("usual_waits", [[0.25] * 32, [0.25, 0.5, 1, 2, 2, 2]], ids=["fixed", "backoff"])
+def test_retries_return_to_their_usual_schedule_and_never_run_ahead_of_it(usual_waits, adapted_seconds):
+    patience, now, usual_at = Patience(3), 0, 0
+    for seconds in usual_waits:
+        now += patience.next_wait(now, seconds, adapted_seconds)
+        usual_at += seconds
+        assert 0 <= round(now - usual_at, 6) < 3
+    assert now == pytest.approx(usual_at)

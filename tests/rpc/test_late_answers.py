@@ -94,7 +94,7 @@ def test_a_session_waits_beyond_its_backoff_for_a_leader_that_was_that_slow():
         rig.answer(number)
         rig.lead()
         rig.submit(number + 1)
-    rig.wait(4)
+    rig.wait(2.9)
     assert rig.sent() == []
     rig.answer(3)
     rig.submit(4, 5)
@@ -121,3 +121,45 @@ def test_a_session_resends_nothing_while_late_results_arrive_in_order():
     rig.wait(0.2)
     for number in range(1, 6):
         assert rig.after(0.2) + rig.answer(number) == []
+
+
+@pytest.mark.parametrize(("timeout", "attempt_count"), [(3.0, 4), (9.5, 7)])
+@pytest.mark.parametrize("late_tenths", [0, 16, 45])
+def test_late_answers_cost_a_lost_command_none_of_its_attempts(late_tenths, timeout, attempt_count):
+    rig = Rig()
+    rig.names("n1", "n1")
+    for _ in range(3):
+        rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
+        submits_during(rig, late_tenths, "n1")
+        rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", ()))
+    rig.start(rig.engine.carry_out(LOG, "s", Command("s", b"1"), timeout))
+    assert len(submits_during(rig, 100, "n1")) == attempt_count
+
+
+@pytest.mark.parametrize("late_seconds", [0, 1.6, 4.5])
+@pytest.mark.parametrize("is_page", [False, True])
+def test_late_answers_cost_a_lost_request_none_of_its_attempts(is_page, late_seconds):
+    rig = Rig()
+    for number, seconds in enumerate([late_seconds] * 3 + [10]):
+        rig.sent()
+        if is_page:
+            rig.start(rig.engine.reads.read_page(LOG, ReadLog(number, 1), LogPage, "n1", 9.5))
+        else:
+            rig.start(rig.engine.connection.ask("n1", ReadLog(number, 1), rig.now + 9.5, repeat_seconds=1))
+        rig.wait(seconds)
+        rig.receive("n1", LogPage(number, (), 1))
+    assert len(rig.sent()) == 10
+
+
+@pytest.mark.parametrize(("timeout", "waits"), [(6.0, [2, 0.25]), (60.0, [3, 0.25])])
+def test_a_session_makes_up_for_an_extended_round_before_its_operation_times_out(timeout, waits):
+    rig = located()
+    rig.open()
+    for number in range(1, 20):
+        rig.wait(2)
+        rig.answer(number)
+        rig.lead()
+        rig.submit(number + 1, timeout=timeout if number == 19 else 60.0)
+    for seconds in waits:
+        assert rig.seconds_to_search() == seconds
+        rig.lead()

@@ -211,6 +211,18 @@ def test_a_learner_does_not_wait_for_heartbeats_forever(learner, time):
     assert asked(learner) == [ACCEPTORS]
 
 
+@pytest.mark.parametrize(("hears_leader", "request_count"), [(True, 1), (False, 0)])
+def test_a_late_page_delays_a_retry_beyond_three_seconds_only_on_a_busy_link(
+    learner, time, hears_leader, request_count
+):
+    time.milliseconds = 4000
+    assert started(learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9000)))[CATCH_UP].after_seconds == 3
+    time.milliseconds = 7000
+    if hears_leader:
+        learner.handle("p1", Heartbeat(FIRST, 9000))
+    assert len(asked(learner)) == request_count
+
+
 def test_a_large_duplicate_restarts_the_wait_for_the_next_page(learner):
     page = ChosenPage(0, ((FIRST, VALUE),) * 1000, 9000)
     learner.handle("p1", page)

@@ -8,8 +8,8 @@ MUTANTS = (
     Mutant(
         "retries have fixed intervals",
         "RetryTimeout.sent",
-        "max(backoff_seconds, self._least_seconds, adapted_seconds)",
-        "self._first_seconds",
+        "self._patience.next_wait(now, usual_seconds, self.latency.timeout(now, is_costly=is_costly))",
+        "usual_seconds",
         "retries do not fill a slow link with copies",
         f"{_WITHIN_BUDGET}[distant_acceptors]",
         "traffic",
@@ -26,7 +26,7 @@ MUTANTS = (
     Mutant(
         "a learner asks again while a page holds up the heartbeats",
         "CatchingUpLearner._expired",
-        "self._link.is_busy()",
+        "self._link.is_busy(self._timeout.latency)",
         "False",
         "a learner does not flood its own link",
         f"{_WITHIN_BUDGET}[large_values]",
