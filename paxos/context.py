@@ -9,7 +9,6 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.quorum import Quorum
-from redpaxos.paxos.retry import Latency
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.formats import Releases
@@ -79,8 +78,6 @@ class NodeContext(Struct, frozen=True):
     abandoned_end: int = 0
     # The `value_bytes` of leaders, each with the time until which it counts (paxos/requests/size_limit.py).
     leader_limits: dict[int, float] = {}
-    # How long a phase of a decree takes. A decree's own roles are too short-lived to learn that.
-    decree_latency: Latency = field(default_factory=Latency)
     # Returns the size of the largest JSON message that the transport carries, or 0. A reconnect may change it.
     payload_limit: Callable[[], int] | None = None
 

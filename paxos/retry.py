@@ -38,7 +38,7 @@ class Latency:
     """Estimates how long the answers to one kind of request take.
 
     One late answer may be a pause, so it counts only once a later request has confirmed it. One prompt answer ends the
-    estimate. An `is_eager` estimate needs no confirmation, for a long copy in which each retry costs a whole page.
+    estimate. An `is_eager` estimate needs no confirmation, for requests whose copies cost a page or a large value.
     """
 
     def __init__(self, *, is_eager: bool = False) -> None:
@@ -49,12 +49,9 @@ class Latency:
         self._late_at = 0.0
         self._is_confirmed = False
 
-    def timeout(self, now: float, *, is_costly: bool = False) -> float:
-        """Return the wait after which an answer is overdue, or 0 if recent answers were not late.
-
-        If a needless copy `is_costly`, one late answer is enough.
-        """
-        return 2 * self._seconds if (self._is_confirmed or is_costly) and now < self.expires_at else 0.0
+    def timeout(self, now: float) -> float:
+        """Return the wait after which an answer is overdue, or 0 if recent answers were not late."""
+        return 2 * self._seconds if self._is_confirmed and now < self.expires_at else 0.0
 
     def observe(self, first_sent_at: float, last_sent_at: float, now: float) -> None:
         """Record an answer, which may belong to any copy of its request.
@@ -89,15 +86,15 @@ class Patience:
 
     def __init__(self, ends_at: float) -> None:
         self._ends_at = ends_at
-        self._extra_seconds = 0.0
+        self.extra_seconds = 0.0
 
     def next_wait(self, now: float, usual_seconds: float, adapted_seconds: float = 0.0) -> float:
         """Return how long to wait, given the timeouts that the backoff and the latency call for."""
         if now < self._ends_at:
             seconds = max(usual_seconds, min(adapted_seconds, self._ends_at - now))
         else:
-            seconds = usual_seconds - min(self._extra_seconds, usual_seconds / 2)
-        self._extra_seconds = max(0.0, self._extra_seconds + (seconds - usual_seconds))
+            seconds = usual_seconds - min(self.extra_seconds, usual_seconds / 2)
+        self.extra_seconds = max(0.0, self.extra_seconds + (seconds - usual_seconds))
         return seconds
 
 
@@ -130,10 +127,10 @@ class RetryTimeout:
         self._least_seconds = 0.0
         self._longest_seconds = max(first_seconds, longest_seconds)
 
-    def sent(self, now: float, usual_seconds: float = 0.0, *, is_costly: bool = False) -> float:
+    def sent(self, now: float, usual_seconds: float = 0.0, *, may_adapt: bool = True) -> float:
         """Record that the request was sent, and return its timeout.
 
-        A caller with its own backoff passes that as `usual_seconds`. See Latency.timeout() for `is_costly`.
+        A caller with its own backoff passes that as `usual_seconds`.
         """
         if self._patience is None:
             self._first_sent_at = now
@@ -142,7 +139,7 @@ class RetryTimeout:
         backoff_seconds = backoff(self._first_seconds, self._longest_seconds, max(0, self.sent_count - 1))
         self.sent_count += 1
         usual_seconds = max(usual_seconds, backoff_seconds, self._least_seconds)
-        self.seconds = self._patience.next_wait(now, usual_seconds, self.latency.timeout(now, is_costly=is_costly))
+        self.seconds = self._patience.next_wait(now, usual_seconds, self.latency.timeout(now) if may_adapt else 0.0)
         return self.seconds
 
     def answered(self, now: float) -> None:

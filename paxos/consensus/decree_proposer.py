@@ -30,7 +30,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import Promise
-from redpaxos.paxos.retry import PATIENCE_SECONDS, RetryTimeout, backoff
+from redpaxos.paxos.retry import backoff
 from redpaxos.paxos.settings import Settings, batch_limit
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
@@ -67,8 +67,6 @@ class DecreeProposer(Proposer):
         self._refusal_count = 0
         # How often the retry timer was started in this campaign.
         self._resend_count = 0
-        self._time = context.time
-        self._timeout = RetryTimeout(0.0, 0.0, context.decree_latency, patience_seconds=PATIENCE_SECONDS)
 
     def handle(self, source: str, message: DecreeProposerMessage) -> Effects:
         """Handle client requests, the decision, and the messages of both phases."""
@@ -83,8 +81,6 @@ class DecreeProposer(Proposer):
                 return self._withdraw(message)
             case Chosen():
                 self._note_chosen(message)
-                if message.ballot == self.phase.ballot:
-                    self._timeout.answered(self._time.seconds)
                 return self._end()
             case Forget():
                 return self._end()
@@ -125,7 +121,6 @@ class DecreeProposer(Proposer):
 
     def _campaign(self) -> Effects:
         self._resend_count = 0
-        self._timeout.cancel()
         return super()._campaign()
 
     def _keep_promise(self, phase: Preparing, acceptor: str, promise: Promise) -> None:
@@ -143,7 +138,6 @@ class DecreeProposer(Proposer):
 
     def _elected(self, won: Preparing) -> Effects:
         """Become leader. If no acceptor in the quorum has voted and the queue is empty, the decree is undecided."""
-        self._timeout.answered(self._time.seconds)
         effects = super()._elected(won)
         # `won.leading` is now the proposer's phase. Had an acceptor reported a vote, the call above would have proposed
         # its value again in slot 0.
@@ -154,7 +148,6 @@ class DecreeProposer(Proposer):
         # The proposer gives up the ballot, because the next query needs its own campaign, and a leading proposer does
         # not start one. The retry timer may keep running: an idle proposer ignores its expiry.
         self.phase = Idle()
-        self._timeout.cancel()
         return effects + sending_local(Undecided())
 
     def _has_free_slot(self, phase: Leading) -> bool:
@@ -186,10 +179,6 @@ class DecreeProposer(Proposer):
         return self._become_idle() + Effects(timers=(CancelTimer(BACK_OFF),))
 
     # ---- rejections and timers ---------------------------------------------------------------------------------------
-
-    def _become_idle(self) -> Effects:
-        self._timeout.cancel()
-        return super()._become_idle()
 
     def _is_beaten_by(self, promised: Ballot) -> bool:
         """Return whether a rejection preempts the current ballot.
@@ -229,4 +218,4 @@ class DecreeProposer(Proposer):
         resend_count = 0 if decides_members(self.group) else self._resend_count
         self._resend_count += 1
         seconds = retry_seconds(self._settings, resend_count)
-        return StartTimer(RETRY, self._timeout.sent(self._time.seconds, seconds), jitter_seconds=seconds)
+        return StartTimer(RETRY, seconds, jitter_seconds=seconds)

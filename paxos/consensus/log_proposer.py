@@ -32,7 +32,7 @@ from redpaxos.paxos.messages.local import (
     Withdrawn,
 )
 from redpaxos.paxos.messages.wire import Accept, Accepted, Promise
-from redpaxos.paxos.retry import PATIENCE_SECONDS, RetryTimeout
+from redpaxos.paxos.retry import PATIENCE_SECONDS, Latency, RetryTimeout
 from redpaxos.paxos.settings import batch_limit
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
@@ -52,7 +52,8 @@ LogProposerMessage = (
 )
 
 _COMMAND_TYPES = frozenset(get_args(LogCommand))
-# With this much in flight, a needless copy may delay the next proposal.
+# With this much in flight, a needless copy may delay the next proposal, so the timeout adapts. Smaller proposals keep
+# their interval, because an actor's inbox holds only one copy of each.
 _LARGE_WINDOW_BYTES = 16 * 1024
 
 
@@ -75,7 +76,7 @@ class LogProposer(Proposer):
         self._time = context.time
         seconds = context.settings.retry_seconds
         # Silence does not extend the timeout, so an actor may drop many copies without making the caller time out.
-        self._timeout = RetryTimeout(seconds, seconds, patience_seconds=PATIENCE_SECONDS)
+        self._timeout = RetryTimeout(seconds, seconds, Latency(is_eager=True), patience_seconds=PATIENCE_SECONDS)
         # Exists only while large values need copies.
         self._repeated_votes: RepeatedVotes | None = None
         # The role group must include these two as roles, because they handle the acceptors' replies.
@@ -275,7 +276,7 @@ class LogProposer(Proposer):
         is_large = self._is_window_large()
         has_waited = is_large and isinstance(self.phase, Leading) and not self._timeout.sent_count
         began_at = self.progressed_at / 1000 if has_waited else self._time.seconds
-        return StartTimer(RETRY, self._timeout.sent(began_at, is_costly=is_large))
+        return StartTimer(RETRY, self._timeout.sent(began_at, may_adapt=is_large))
 
     def _is_window_large(self) -> bool:
         phase = self.phase.leading if isinstance(self.phase, Preparing) else self.phase
@@ -308,7 +309,7 @@ class LogProposer(Proposer):
         progressed_at = self.progressed_at / 1000
         is_large = self._is_window_large()
         if is_overdue and progressed_at > self._timeout.last_sent_at:
-            due_at = progressed_at + self._timeout.sent(progressed_at, is_costly=is_large)
+            due_at = progressed_at + self._timeout.sent(progressed_at, may_adapt=is_large)
             return Effects(timers=(StartTimer(RETRY, max(0.0, due_at - self._time.seconds)),))
         if is_overdue and is_large:
             self._repeated_votes = self._repeated_votes or RepeatedVotes(self._time, self._timeout.latency)

@@ -86,22 +86,6 @@ def test_a_repeated_request_adapts_to_late_answers():
     assert copies == [3, 3, 1]
 
 
-def test_a_session_waits_beyond_its_backoff_for_a_leader_that_was_that_slow():
-    rig = located()
-    rig.open()
-    for number in (1, 2):
-        rig.wait(4)
-        rig.answer(number)
-        rig.lead()
-        rig.submit(number + 1)
-    rig.wait(2.9)
-    assert rig.sent() == []
-    rig.answer(3)
-    rig.submit(4, 5)
-    rig.answer(4)
-    assert rig.seconds_to_search() <= 1, "a prompt answer has ended the long rounds"
-
-
 def test_an_answer_that_names_the_first_attempt_is_late_even_if_it_closely_follows_a_retry():
     rig = Rig()
     rig.names("n1", "n1")
@@ -151,15 +135,12 @@ def test_late_answers_cost_a_lost_request_none_of_its_attempts(is_page, late_sec
     assert len(rig.sent()) == 10
 
 
-@pytest.mark.parametrize(("timeout", "waits"), [(6.0, [2, 0.25]), (60.0, [3, 0.25])])
-def test_a_session_makes_up_for_an_extended_round_before_its_operation_times_out(timeout, waits):
+def test_late_results_do_not_extend_the_rounds_of_a_session_beyond_its_backoff():
     rig = located()
     rig.open()
-    for number in range(1, 20):
-        rig.wait(2)
+    for number in (1, 2, 3):
+        rig.wait(4)
         rig.answer(number)
         rig.lead()
-        rig.submit(number + 1, timeout=timeout if number == 19 else 60.0)
-    for seconds in waits:
-        assert rig.seconds_to_search() == seconds
-        rig.lead()
+        rig.submit(number + 1)
+    assert rig.seconds_to_search() == 2

@@ -7,7 +7,7 @@ round. Rounds get longer while the leader is slow, and shorter while it responds
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from redpaxos.paxos.retry import PATIENCE_DIVISOR, PATIENCE_SECONDS, PROMPT_SECONDS, Latency, Patience, backoff
+from redpaxos.paxos.retry import PROMPT_SECONDS, backoff
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.rpc.loop import Loop, Timer, cancel_timer
 from redpaxos.rpc.sessions.backlog import PendingOperation
@@ -20,12 +20,6 @@ class EndedRound(NamedTuple):
     is_leader_silent: bool  # Whether a response was due, and the leader sent none at all.
 
 
-def _patience_for(unanswered: Iterable[PendingOperation], now: float) -> Patience:
-    """Return a patience that suits these operations, and later ones with the default timeout, which share the timer."""
-    seconds = [(pending.deadline - now) / PATIENCE_DIVISOR for pending in unanswered]
-    return Patience(now + min([PATIENCE_SECONDS, *seconds]))
-
-
 class ResendTimer:
     """The resend timer of one session. It calls `on_due` when a round is over, and `on_due` calls end_round()."""
 
@@ -36,55 +30,19 @@ class ResendTimer:
         self.has_progressed = False  # Whether the leader has responded in this round.
         self.last_answered = 0  # The highest operation number that has a response.
         self.answered_at = 0.0
+        self._started_at = 0.0
         self._loop = loop
         self._settings = settings
         self._on_due = on_due
         self._round_seconds = settings.first_resend_seconds
-        self._latency = Latency()
-        self._started_at = 0.0
-        # Since when the next response is awaited. None unless that response or a recent one was late.
-        self.timed_since: float | None = None
-        # Exists from the first extended round until the next response.
-        self._patience: Patience | None = None
 
-    def start(self, unanswered: Iterable[PendingOperation] = ()) -> None:
-        """Begin a round, unless one is running. The deadlines of the operations limit how far it is extended."""
+    def start(self) -> None:
+        """Begin a round, unless one is running."""
         if self.timer is None:
             self.has_progressed = False
             self.round += 1
-            now = self._loop.now
-            self._started_at = now
-            seconds = self._round_seconds
-            if now < self._latency.expires_at:
-                self._begin_timing()
-                self._patience = self._patience or _patience_for(unanswered, now)
-            if self._patience is not None:
-                seconds = self._patience.next_wait(now, seconds, self._latency.timeout(now))
-            self.timer = self._loop.at(now + seconds, self._on_due)
-
-    def end_timing(self, since: float, *, is_idle: bool) -> None:
-        """Learn from the response that was timed. End a round that was extended, unless it is still needed."""
-        now = self._loop.now
-        self.timed_since = None
-        self._patience = None
-        was_extended = self._latency.timeout(self._started_at) > self._round_seconds
-        self._latency.observe(since, self._started_at, now)
-        is_late = now < self._latency.expires_at
-        if is_idle and (is_late or was_extended):
-            self.stop()
-            self._shorten_rounds()
-        elif was_extended and not is_late:
-            self.stop()
-            self._shorten_rounds()
-            self.start()
-
-    def _shorten_rounds(self) -> None:
-        """Undo a part of the backoff, because the leader keeps up."""
-        self._round_seconds = max(0.75 * self._round_seconds, self._settings.first_resend_seconds)
-
-    def _begin_timing(self) -> None:
-        if self.timed_since is None:
-            self.timed_since = self._started_at
+            self._started_at = self._loop.now
+            self.timer = self._loop.at(self._started_at + self._round_seconds, self._on_due)
 
     def stop(self) -> None:
         """Cancel the round that is running, if there is one."""
@@ -101,15 +59,14 @@ class ResendTimer:
         late = [pending for pending in unanswered if pending.resend_round < self.round]
         was_answer_due = bool(late) or is_opening
         is_leader_silent = was_answer_due and not self.has_progressed
-        if is_leader_silent:
-            self._begin_timing()
         # If a later operation has a response, the late ones were lost. Otherwise they may be in the leader's queue.
         may_be_queued = bool(late) and late[-1].number > self.last_answered
         if may_be_queued or is_leader_silent:
             # Back off, because each resend makes that queue longer: an operation sent twice is logged twice.
             self._round_seconds = backoff(self._round_seconds, self._settings.last_resend_seconds)
         else:
-            self._shorten_rounds()
+            # The leader keeps up, so the rounds get shorter again, by a quarter each time.
+            self._round_seconds = max(0.75 * self._round_seconds, self._settings.first_resend_seconds)
         # Late responses that arrive in order show that a slow link or leader is working through these operations.
         is_draining = self.answered_at > self._started_at + PROMPT_SECONDS
         if is_draining and late and late[0].number > self.last_answered:

@@ -249,7 +249,7 @@ class ClientSession:
             self._send(leader, tuple(runs), attempt)
         is_answer_due = batch and self._leader is not None  # _send() drops a leader that it cannot reach.
         if is_answer_due and self._resending.timer is None:
-            self._resending.start(self._backlog.unanswered.values())
+            self._resending.start()
 
     def _send(self, leader: ProposerId, actions: tuple[OpenSession | Operations, ...], attempt: int) -> None:
         """Send one Call. If it was definitely not sent, close its attempt."""
@@ -268,7 +268,7 @@ class ClientSession:
         elif late:
             self._send_operations(self._leader, late)  # This starts the next round too.
         else:
-            self._resending.start(unanswered.values())
+            self._resending.start()
 
     def _renew_or_expire(self) -> None:
         """Send a keep-alive if the session has ephemeral keys and no operation is going to renew the session.
@@ -357,9 +357,6 @@ class ClientSession:
                 self._end_answered(result)
         if expired:
             self._note_ended(expired)
-        resending = self._resending
-        if resending.timed_since is not None and resending.has_progressed:
-            resending.end_timing(resending.timed_since, is_idle=not (self._backlog.unanswered or self._nonce))
         if self._backlog.waiting:
             self._flush()
 

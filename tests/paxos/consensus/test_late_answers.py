@@ -3,16 +3,15 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
-from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, Propose, StartCampaign
-from redpaxos.paxos.messages.wire import Accepted, ChosenPage, Heartbeat, ProbeReply, Promise, Vote, VotesPage
+from redpaxos.paxos.messages.wire import Accepted, ChosenPage, Heartbeat, ProbeReply, Vote, VotesPage
 from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, started
 from tests.paxos.consensus.proposers import leading
 
@@ -121,12 +120,11 @@ def test_proposals_keep_their_interval_however_many_copies_are_lost(time, value)
         assert (len(resent.send), started(resent)[RETRY].after_seconds) == (3, 0.25)
 
 
-@pytest.mark.parametrize("value", [VALUE, LARGE_VALUE], ids=["small", "large"])
-def test_late_answers_hold_back_the_copies_of_a_proposal_for_three_seconds_which_retries_make_up(time, value):
-    proposer = leading_with(value, time)
+def test_late_answers_hold_back_the_copies_of_a_large_value_for_three_seconds_which_retries_make_up(time):
+    proposer = leading_with(LARGE_VALUE, time)
     for slot in range(2):
         time.milliseconds += 8000
-        chosen = proposer.handle("p1", Chosen(slot, FIRST, value))
+        chosen = proposer.handle("p1", Chosen(slot, FIRST, LARGE_VALUE))
     assert started(chosen)[RETRY].after_seconds == 3
     time.milliseconds += 3000
     for seconds in [0.125] * 22 + [0.25] * 2:
@@ -143,13 +141,13 @@ def test_a_campaign_keeps_its_interval_however_many_copies_are_lost(time):
         assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == 0.25
 
 
-def test_small_proposals_wait_longer_after_two_late_answers(proposer, time):
+def test_small_proposals_keep_their_interval_after_late_answers(proposer, time):
     for slot in range(2):
         time.milliseconds += 250
         proposer.handle("p1", Expired(RETRY))
         time.milliseconds += 200
         chosen = proposer.handle("p1", Chosen(slot, FIRST, VALUE))
-    assert started(chosen)[RETRY].after_seconds == pytest.approx(0.9)
+    assert started(chosen)[RETRY].after_seconds == 0.25
 
 
 @pytest.mark.parametrize("proposed_at", [0, 100, 240])
@@ -176,19 +174,6 @@ def test_losing_the_first_copy_of_every_large_value_delays_no_retry(time):
         (copy,) = proposer.handle("p1", Expired(RETRY)).send
         time.milliseconds += 5
         proposer.handle("p1", Chosen(slot, FIRST, copy.message.value))
-
-
-@pytest.mark.parametrize(("winner", "next_timeout"), [(FIRST, 0.8), (Ballot(2, "p2"), 0.25)])
-def test_a_decree_waits_as_long_as_this_proposers_previous_one_needed(time, winner, next_timeout):
-    shared = context(time=time)
-    first, second = (DecreeProposer(f"decree:{name}", shared, empty_store()) for name in "ab")
-    first.handle("p1", Propose((BLUE,)))
-    time.milliseconds = 400
-    for acceptor in ("a1", "a2"):
-        first.handle(acceptor, Promise(FIRST, 0, END_SLOT, ()))
-    time.milliseconds = 800
-    first.handle("p1", Chosen(0, winner, VALUE))
-    assert started(second.handle("p1", Propose((BLUE,))))[RETRY].after_seconds == next_timeout
 
 
 def test_a_learner_waits_for_a_page_that_holds_up_the_heartbeats(learner, time):

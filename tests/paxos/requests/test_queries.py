@@ -299,16 +299,16 @@ def test_a_read_waits_for_every_slot_that_the_leader_had_proposed() -> None:
     assert stage.execute(0) == Effects(send=(answered(b"1"),))
 
 
-@pytest.mark.parametrize(("answer_milliseconds", "last_timeout"), [(1, 0.25), (200, 1.2)])
-def test_confirmations_are_retried_less_often_only_if_they_are_late(answer_milliseconds, last_timeout) -> None:
+@pytest.mark.parametrize("answer_milliseconds", [1, 200])
+def test_confirmations_keep_their_interval_even_if_they_are_late(answer_milliseconds) -> None:
     stage = Stage()
     stage.lead()
-    for number, seconds in enumerate((0.25, 0.25, last_timeout), 1):
+    for number in (1, 2, 3):
         stage.ask(fresh_read(number))
         for _ in range(5):
             stage.time.milliseconds += 250
             (timer,) = stage.handler.handle("p1", Expired(CONFIRM)).timers
-            assert timer.after_seconds == pytest.approx(seconds)
+            assert timer.after_seconds == 0.25
         stage.time.milliseconds += answer_milliseconds
         stage.confirm("a1", number)
         stage.confirm("a2", number)

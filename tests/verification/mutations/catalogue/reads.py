@@ -78,7 +78,7 @@ MUTANTS = (
     Mutant(
         "a lost confirmation is not asked for again",
         "QueryHandler._expired",
-        "self._ask_again(is_retry=True) if message.timer == CONFIRM else NOTHING",
+        "self._ask_again() if message.timer == CONFIRM else NOTHING",
         "NOTHING",
         "progress: a lost message is sent again",
         READER + "test_a_lost_confirmation_is_requested_again",

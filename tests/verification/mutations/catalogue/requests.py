@@ -156,7 +156,7 @@ MUTANTS = (
     Mutant(
         "a client never asks again",
         "Commands._keep_trying",
-        "now + attempt_seconds",
+        "now + wait_seconds",
         "math.inf",
         "progress: a lost message is sent again",
         ATTEMPTS + "test_attempt_numbers_are_unique_and_timeouts_grow_to_a_limit",

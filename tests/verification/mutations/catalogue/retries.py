@@ -8,8 +8,8 @@ MUTANTS = (
     Mutant(
         "retries have fixed intervals",
         "RetryTimeout.sent",
-        "self._patience.next_wait(now, usual_seconds, self.latency.timeout(now, is_costly=is_costly))",
-        "usual_seconds",
+        "self.latency.timeout(now)",
+        "0.0",
         "retries do not fill a slow link with copies",
         f"{_WITHIN_BUDGET}[distant_acceptors]",
         "traffic",
