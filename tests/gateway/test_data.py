@@ -18,6 +18,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.server]
 OK = b"+OK\r\n"
 
 
+@pytest.fixture(autouse=True)
+def _long_time_limit(monkeypatch):
+    """On a busy machine, a command on large keys can exceed the time limit, which test_scripts.py covers."""
+    monkeypatch.setattr(limits, "SCRIPT_SECONDS", 60)
+
+
 def test_python_reads_a_string_as_it_is_and_a_client_reads_what_python_wrote(gateway, python):
     client = gateway.redis(db=3)
     client.set("colour", b"bl\xffue")
