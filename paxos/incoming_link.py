@@ -1,42 +1,83 @@
-"""Tell a page that is still in transit from a lost one: on a slow link, the leader's heartbeats wait behind it."""
+"""Tell a page that is still in transit from a lost one.
+
+The link may be slow if the leader's heartbeats have stopped, or if recent pages were late. The node then probes the
+acceptors before it repeats its request. Their replies would wait behind the page, so the first one ends the wait.
+"""
 
 from math import inf
 
-from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import NOTHING, Effects
-from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
-from redpaxos.paxos.retry import Latency
+from redpaxos.paxos.context import NUMBER_BITS, NodeContext
+from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer
+from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
+from redpaxos.paxos.retry import Latency, RetryTimeout
 
+# No incarnation uses this number for a request (NodeContext.asked).
+_PROBE_NUMBER = 0xFFFF_FFFE << NUMBER_BITS
 # A page is assumed to hold up the heartbeats for at most this long, unless earlier pages took longer.
 _LONGEST_SILENCE_SECONDS = 5.0
 
 
 class IncomingLink:
-    """Watches the heartbeats that reach this node."""
+    """Watches what reaches this node while one role waits for a page."""
 
     handles = (Heartbeat, ProbeReply)
 
-    def __init__(self, context: NodeContext) -> None:
+    def __init__(self, context: NodeContext, timer: str, timeout_seconds: float) -> None:
+        """`timer` is the name of that role's retry timer."""
+        # The role records its requests and their answers here. The latency alone never extends this timeout.
+        self.timeout = RetryTimeout(timeout_seconds, Latency(is_eager=True), patience_seconds=0.0)
+        self._timer = timer
         self._node = context.node
         self._time = context.time
-        self._heartbeat_seconds = context.settings.heartbeat_seconds
+        self._settings = context.settings
+        self._is_receiving = context.is_receiving
         self._heartbeat_at = -inf
+        # When the first probe after a request was sent, and when the last one that ended a wait was.
+        self._probed_at = -inf
+        self._free_at = -inf
 
     @property
     def has_leader(self) -> bool:
         """Whether another node has sent a heartbeat, and no acceptor has lost that leader since."""
         return self._heartbeat_at > -inf
 
-    def is_busy(self, page_latency: Latency) -> bool:
-        """Return whether the heartbeats have stopped, although the leader is not known to be gone."""
+    def may_be_busy(self, *, expects_page: bool = False) -> bool:
+        """Return whether the requested page may still be in transit. `expects_page` means that its source is up."""
         now = self._time.seconds
-        longest_seconds = max(_LONGEST_SILENCE_SECONDS, page_latency.timeout(now))
-        return 1.5 * self._heartbeat_seconds < now - self._heartbeat_at < longest_seconds
+        late_seconds = self.timeout.latency.timeout(now)
+        longest_seconds = max(_LONGEST_SILENCE_SECONDS, late_seconds)
+        is_silent = 1.5 * self._settings.heartbeat_seconds < now - self._heartbeat_at < longest_seconds
+        is_early = expects_page and 0 < now - self.timeout.last_sent_at < self._settings.retry_seconds
+        is_suspected = self._is_in_doubt() and (is_early or is_silent or late_seconds > 0)
+        return is_suspected or (self.timeout.sent_count > 0 and self._is_receiving())
+
+    def probe(self) -> Effects:
+        """Probe the acceptors instead of repeating the request, and start the role's timer again."""
+        if self._probed_at <= self.timeout.last_sent_at:
+            self._probed_at = self._time.seconds
+        probe = Send(ACCEPTORS, Probe(_PROBE_NUMBER, self._time.milliseconds))
+        return Effects(send=(probe,), timers=(StartTimer(self._timer, self._settings.fetch_backoff_seconds),))
 
     def handle(self, source: str, message: Heartbeat | ProbeReply) -> Effects:
-        """Record a sign that the leader is alive, or gone."""
+        """Record a sign that the leader is alive or gone, or that the link is free."""
         if isinstance(message, Heartbeat):
             self._heartbeat_at = -inf if source == self._node else self._time.seconds
-        elif not message.hears_leader and source != self._node:
+            return NOTHING
+        if source == self._node:
+            return NOTHING
+        if not message.hears_leader:
             self._heartbeat_at = -inf
-        return NOTHING
+        # Acceptors before release 9 return no time.
+        probed_at = message.probed_at / 1000 or self._probed_at
+        # The reply to another role's earlier probe may have overtaken the page.
+        follows_request = self.timeout.last_sent_at < self._probed_at <= probed_at
+        if message.number != _PROBE_NUMBER or not follows_request or not self._is_in_doubt():
+            return NOTHING
+        if self._is_receiving():
+            return NOTHING
+        self._free_at = probed_at
+        return Effects(timers=(StartTimer(self._timer, 0.0),))
+
+    def _is_in_doubt(self) -> bool:
+        """Return whether a request is pending, and no probe since then has a reply."""
+        return self.timeout.sent_count > 0 and self._free_at <= self.timeout.last_sent_at

@@ -15,9 +15,6 @@ LARGE_PAGE_BYTES = 16 * 1024
 PATIENCE_DIVISOR = 3
 """A call's timeout divided by this is its patience, which leaves time to make up for the wait."""
 
-PATIENCE_SECONDS = 3.0
-"""The patience of a node, which does not know the caller's timeout. It suits the default timeout."""
-
 # A lower latency is not worth remembering, because it would extend no timeout.
 PROMPT_SECONDS = 0.02
 _LONGEST_LATENCY_SECONDS = 15.0
@@ -38,7 +35,7 @@ class Latency:
     """Estimates how long the answers to one kind of request take.
 
     One late answer may be a pause, so it counts only once a later request has confirmed it. One prompt answer ends the
-    estimate. An `is_eager` estimate needs no confirmation, for requests whose copies cost a page or a large value.
+    estimate. An `is_eager` estimate needs no confirmation, for requests whose copies cost a page.
     """
 
     def __init__(self, *, is_eager: bool = False) -> None:
@@ -101,15 +98,8 @@ class Patience:
 class RetryTimeout:
     """The timeout of one request at a time. Concurrent requests each have their own, and may share a `latency`."""
 
-    def __init__(
-        self,
-        first_seconds: float,
-        longest_seconds: float,
-        latency: Latency | None = None,
-        *,
-        patience_seconds: float = inf,
-    ) -> None:
-        """Only late or duplicate answers, and no mere silence, raise the timeout above `longest_seconds`.
+    def __init__(self, first_seconds: float, latency: Latency | None = None, *, patience_seconds: float = inf) -> None:
+        """Only late or duplicate answers, and no mere silence, raise the timeout above `first_seconds`.
 
         Set `patience_seconds` if a call may be waiting for the request; see Patience.
         """
@@ -125,9 +115,8 @@ class RetryTimeout:
         self._first_seconds = first_seconds
         # The timeout that duplicates have called for.
         self._least_seconds = 0.0
-        self._longest_seconds = max(first_seconds, longest_seconds)
 
-    def sent(self, now: float, usual_seconds: float = 0.0, *, may_adapt: bool = True) -> float:
+    def sent(self, now: float, usual_seconds: float = 0.0) -> float:
         """Record that the request was sent, and return its timeout.
 
         A caller with its own backoff passes that as `usual_seconds`.
@@ -136,10 +125,9 @@ class RetryTimeout:
             self._first_sent_at = now
             self._patience = Patience(now + self._patience_seconds)
         self.last_sent_at = now
-        backoff_seconds = backoff(self._first_seconds, self._longest_seconds, max(0, self.sent_count - 1))
         self.sent_count += 1
-        usual_seconds = max(usual_seconds, backoff_seconds, self._least_seconds)
-        self.seconds = self._patience.next_wait(now, usual_seconds, self.latency.timeout(now) if may_adapt else 0.0)
+        usual_seconds = max(usual_seconds, self._first_seconds, self._least_seconds)
+        self.seconds = self._patience.next_wait(now, usual_seconds, self.latency.timeout(now))
         return self.seconds
 
     def answered(self, now: float) -> None:

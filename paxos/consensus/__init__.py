@@ -13,7 +13,7 @@ The log: many slots under one leader, as in section 3 of the paper
     log_proposer          adds a window of slots, the log's clock, and a pause for a transfer of leadership
     majority_clock        the time of new entries, which a minority's wall clocks cannot move ahead
     thrifty_quorum        sends a proposal to only a quorum while no other is in flight
-    repeated_votes        tells late votes from lost proposals, for the retry timeout
+    lost_proposals        sends a large proposal again only to the acceptors that have lost it
     decision_broadcaster  sends the values chosen at this node's ballot to the other learners
     catch_up              a learner that fetches the slots it has missed
     page_sources          whom that learner asks next

@@ -37,7 +37,7 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
 )
 from redpaxos.paxos.releases import RESTORE_GATE_RELEASE
-from redpaxos.paxos.retry import LARGE_PAGE_BYTES, PATIENCE_SECONDS, Latency, RetryTimeout
+from redpaxos.paxos.retry import LARGE_PAGE_BYTES
 from redpaxos.paxos.settings import page_pause
 from redpaxos.paxos.slots.forms import can_be_executed, is_rewritten_by_truncation
 from redpaxos.paxos.slots.reading import learned_page, numbering_of
@@ -88,9 +88,8 @@ class CatchingUpLearner(Learner):
         self._numbered_end = store_reader.horizon(group).end_slot if group == LOG else 0
         self._time = context.time
         self._sources = PageSources()
-        seconds = context.settings.fetch_backoff_seconds
-        self._timeout = RetryTimeout(seconds, seconds, Latency(is_eager=True), patience_seconds=PATIENCE_SECONDS)
-        self._link = IncomingLink(context)
+        self._link = IncomingLink(context, CATCH_UP, context.settings.fetch_backoff_seconds)
+        self._timeout = self._link.timeout
         # Whether the last request went to a learner that had just reported the slots, and so is likely to send them.
         self._expects_page = False
         # An acceptor has dropped its votes below this slot, and its node may have no learner to ask.
@@ -129,11 +128,11 @@ class CatchingUpLearner(Learner):
                 self._link.handle(source, message)
                 return self._note_chosen_end(source, message.chosen_through)
             case ProbeReply():
-                self._link.handle(source, message)
                 # No pre-vote has the number 0 (Acceptor._refer_to_learner).
                 if message.number == 0:
                     self._dropped_end = max(self._dropped_end, message.chosen_through)
-                return self._note_chosen_end(source, message.chosen_through, has_learner=message.priority > 0)
+                waiting = self._note_chosen_end(source, message.chosen_through, has_learner=message.priority > 0)
+                return waiting + self._link.handle(source, message)
             case SnapshotPage():
                 # A node that fetches a snapshot also needs the log up to its slot. Without a leader, no other message
                 # reports that slot.
@@ -200,8 +199,7 @@ class CatchingUpLearner(Learner):
         if is_timer_running or self.next_slot >= self.known_end:
             return NOTHING
         self._waiting_at = self.next_slot
-        is_page_due = self._is_fetching or (self._expects_page and self._timeout.sent_count > 0)
-        wait_seconds = max(self._timeout.seconds, self._settings.retry_seconds if is_page_due else 0.0)
+        wait_seconds = max(self._timeout.seconds, self._settings.retry_seconds if self._is_fetching else 0.0)
         return Effects(
             timers=(StartTimer(CATCH_UP, wait_seconds, jitter_seconds=self._settings.fetch_backoff_seconds),)
         )
@@ -223,8 +221,8 @@ class CatchingUpLearner(Learner):
         if expiry.timer != CATCH_UP:
             return NOTHING
         if is_behind and self.next_slot == self._waiting_at:
-            if self._timeout.sent_count and self._link.is_busy(self._timeout.latency):
-                return self._wait_again()
+            if self.group == LOG and self._link.may_be_busy(expects_page=self._expects_page):
+                return self._link.probe()
             self._is_fetching = False
             if self._was_declined:
                 self._timeout.cancel()

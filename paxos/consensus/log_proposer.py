@@ -8,17 +8,18 @@ from typing import cast, get_args
 
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
+from redpaxos.paxos.consensus.lost_proposals import LostProposals
 from redpaxos.paxos.consensus.majority_clock import MajorityClock
 from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
 from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, proposing
-from redpaxos.paxos.consensus.repeated_votes import RepeatedVotes
 from redpaxos.paxos.consensus.stale_stores import other_value_error
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, upgrade_for_next_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
 from redpaxos.paxos.messages.local import (
+    HEARTBEAT,
     Chosen,
     Executed,
     Expired,
@@ -31,8 +32,7 @@ from redpaxos.paxos.messages.local import (
     Withdraw,
     Withdrawn,
 )
-from redpaxos.paxos.messages.wire import Accept, Accepted, Promise
-from redpaxos.paxos.retry import PATIENCE_SECONDS, Latency, RetryTimeout
+from redpaxos.paxos.messages.wire import Accept, ProbeReply, Promise
 from redpaxos.paxos.settings import batch_limit
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
@@ -40,7 +40,7 @@ from redpaxos.paxos.values import LogCommand
 
 LogProposerMessage = (
     PhaseMessage
-    | Accepted
+    | ProbeReply
     | Chosen
     | Executed
     | Propose
@@ -52,9 +52,6 @@ LogProposerMessage = (
 )
 
 _COMMAND_TYPES = frozenset(get_args(LogCommand))
-# With this much in flight, a needless copy may delay the next proposal, so the timeout adapts. Smaller proposals keep
-# their interval, because an actor's inbox holds only one copy of each.
-_LARGE_WINDOW_BYTES = 16 * 1024
 
 
 class LogProposer(Proposer):
@@ -74,11 +71,9 @@ class LogProposer(Proposer):
         super().__init__(group, context, store_reader, ProposalQueue(batch_limit(context.settings)), first_ballots)
         self._context = context
         self._time = context.time
-        seconds = context.settings.retry_seconds
-        # Silence does not extend the timeout, so an actor may drop many copies without making the caller time out.
-        self._timeout = RetryTimeout(seconds, seconds, Latency(is_eager=True), patience_seconds=PATIENCE_SECONDS)
-        # Exists only while large values need copies.
-        self._repeated_votes: RepeatedVotes | None = None
+        self.lost_proposals = LostProposals(context.time)
+        # When the running retry timeout began, in milliseconds.
+        self._timeout_began_at = 0
         # The role group must include these two as roles, because they handle the acceptors' replies.
         self.thrifty_quorum = ThriftyQuorum(context)
         self.majority_clock = MajorityClock(context)
@@ -102,14 +97,9 @@ class LogProposer(Proposer):
     def handle(self, source: str, message: LogProposerMessage) -> Effects:
         """Handle new actions, learned slots, and the messages of both phases."""
         match message:
-            case Accepted():
-                if self._repeated_votes is not None:
-                    self._repeated_votes.note_vote(source, message)
-                return NOTHING
             case Chosen():
                 self.progressed_at = self._time.milliseconds
-                effects = self._chosen(message)
-                return effects + self._end_timeout(message.slot) if self._timeout.sent_count else effects
+                return self._chosen(message)
             case Executed():
                 self._executed_clock = message.clock
                 # A leader's clock is ahead of the executed slots, and must not go back.
@@ -124,6 +114,10 @@ class LogProposer(Proposer):
                 return sending_local(Withdrawn(self.queue.withdraw(set(message.commands))))
             case PauseProposing() | ResumeProposing():
                 return self._pause(is_paused=isinstance(message, PauseProposing))
+            case ProbeReply():
+                return self.lost_proposals.note_reply(self.phase, self.next_slot, source, message)
+            case Expired() if message.timer == HEARTBEAT:
+                return self.lost_proposals.probe(self.phase, self.next_slot)
             case Expired():
                 return self._resend() if message.timer == RETRY else NOTHING
             case _:
@@ -162,14 +156,9 @@ class LogProposer(Proposer):
 
     # ---- phase 1 -----------------------------------------------------------------------------------------------------
 
-    def _campaign(self) -> Effects:
-        self._timeout.cancel()
-        return super()._campaign()
-
     def _keep_promise(self, phase: Preparing, acceptor: str, promise: Promise) -> None:
         super()._keep_promise(phase, acceptor, promise)
         self.progressed_at = self._time.milliseconds
-        self._timeout.answered(self._time.seconds)
 
     def _repropose(self, phase: Preparing) -> Effects:
         """Re-propose the slots for which a quorum has reported its votes, and request the next pages of votes.
@@ -195,10 +184,7 @@ class LogProposer(Proposer):
         # cut short the sessions that other leaders have renewed since.
         self.clock = self._executed_clock
         self._advanced_at = -1
-        elected = super()._elected(won)
-        if not won.leading.in_flight:
-            self._timeout.cancel()
-        return elected
+        return super()._elected(won)
 
     # ---- phase 2 -----------------------------------------------------------------------------------------------------
 
@@ -268,53 +254,19 @@ class LogProposer(Proposer):
     # ---- lost messages -----------------------------------------------------------------------------------------------
 
     def _retry_timer(self) -> StartTimer:
-        """Return the retry timer, and record when the wait for an answer began.
-
-        A proposal does not restart a running timer, so it may have waited for a whole timeout already. For large values
-        that time must count as latency, or the next timeout is too short, and each copy delays the value after it.
-        """
-        is_large = self._is_window_large()
-        has_waited = is_large and isinstance(self.phase, Leading) and not self._timeout.sent_count
-        began_at = self.progressed_at / 1000 if has_waited else self._time.seconds
-        return StartTimer(RETRY, self._timeout.sent(began_at, may_adapt=is_large))
-
-    def _is_window_large(self) -> bool:
-        phase = self.phase.leading if isinstance(self.phase, Preparing) else self.phase
-        return isinstance(phase, Leading) and phase.in_flight_bytes >= _LARGE_WINDOW_BYTES
-
-    def _become_idle(self) -> Effects:
-        self._timeout.cancel()
-        self._repeated_votes = None
-        return super()._become_idle()
-
-    def _end_timeout(self, slot: int) -> Effects:
-        """Learn from the first slot since the retry timer started.
-
-        Unless answers are prompt, the timer starts again. It then times a whole slot, with the current timeout.
-        """
-        if self._repeated_votes is not None and not self._repeated_votes.note_chosen(slot):
-            self._repeated_votes = None
-        was_extended = self._timeout.seconds > self._settings.retry_seconds
-        self._timeout.answered(self._time.seconds)
-        is_late = self._time.seconds < self._timeout.latency.expires_at
-        if not (was_extended or is_late) or not isinstance(self.phase, Leading):
-            return NOTHING
-        self._is_retrying = False
-        return Effects(timers=self._keep_retrying(self.phase))
+        self._timeout_began_at = self._time.milliseconds
+        return StartTimer(RETRY, self._settings.retry_seconds)
 
     def _resend(self) -> Effects:
         """Resend only after a whole timeout without progress. Until then the acceptors are slow, and need no copies."""
         phase = self.phase
         is_overdue = self.next_slot < phase.resend_below if isinstance(phase, Leading) else isinstance(phase, Preparing)
-        progressed_at = self.progressed_at / 1000
-        is_large = self._is_window_large()
-        if is_overdue and progressed_at > self._timeout.last_sent_at:
-            due_at = progressed_at + self._timeout.sent(progressed_at, may_adapt=is_large)
-            return Effects(timers=(StartTimer(RETRY, max(0.0, due_at - self._time.seconds)),))
-        if is_overdue and is_large:
-            self._repeated_votes = self._repeated_votes or RepeatedVotes(self._time, self._timeout.latency)
-            self._repeated_votes.note_resent()
-        return super()._resend()
+        if is_overdue and self.progressed_at > self._timeout_began_at:
+            self._timeout_began_at = self.progressed_at
+            waited_seconds = (self._time.milliseconds - self.progressed_at) / 1000
+            return Effects(timers=(StartTimer(RETRY, max(0.0, self._settings.retry_seconds - waited_seconds)),))
+        resend = super()._resend()
+        return self.lost_proposals.select(phase, self.next_slot, resend) if isinstance(phase, Leading) else resend
 
     # ---- for the leader's fast path (paxos/fast_path.py), which proposes one operation without this role ---------
 

@@ -8,6 +8,7 @@ from typing import assert_never, get_args
 
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.consensus.acceptor import Acceptor
+from redpaxos.paxos.consensus.lost_proposals import is_loss_probe
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT, LeaderTimeout
@@ -29,6 +30,7 @@ class ElectionResponder:
     def __init__(self, context: NodeContext, acceptor: Acceptor) -> None:
         self._settings = context.settings
         self._time = context.time
+        self._is_receiving = context.is_receiving
         self._acceptor = acceptor
         # The priority of this node's proposer; 0 if it has none.
         self._priority = context.priority
@@ -50,6 +52,8 @@ class ElectionResponder:
                 return NOTHING
             case Heartbeat():
                 return self._heartbeat(source, message)
+            case Probe() if is_loss_probe(message) and self._is_receiving():
+                return NOTHING
             case Probe():
                 return Effects(send=(Send(source, self._reply(message)),))
             case Expired():

@@ -27,7 +27,7 @@ from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.replica.executor import skipped_machines
 from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.retry import LARGE_PAGE_BYTES, PATIENCE_SECONDS, Latency, RetryTimeout
+from redpaxos.paxos.retry import LARGE_PAGE_BYTES
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.snapshot import SnapshotCopier, SnapshotPart
 
@@ -179,10 +179,8 @@ class SnapshotTransfer:
         self._is_answered = True
         self._time = context.time
         # The role group must include this as a role.
-        self.link = IncomingLink(context)
-        # The wait for the next page.
-        seconds = self._settings.retry_seconds
-        self._timeout = RetryTimeout(seconds, seconds, Latency(is_eager=True), patience_seconds=PATIENCE_SECONDS)
+        self.link = IncomingLink(context, ASK, self._settings.retry_seconds)
+        self._timeout = self.link.timeout
         # The number of requests since the last response.
         self._unanswered_count = 0
         # Sources that stopped responding or have a corrupt snapshot. They are retried if all others fail.
@@ -220,8 +218,7 @@ class SnapshotTransfer:
                 assert_never(message)
 
     def _expired(self) -> Effects:
-        is_in_transit = not self._is_answered and self.link.is_busy(self._timeout.latency)
-        return self._ask_later() if is_in_transit else self._ask()
+        return self.link.probe() if not self._is_answered and self.link.may_be_busy() else self._ask()
 
     def _ask(self) -> Effects:
         """Request the next pages. After several requests without a response, broadcast to all replicas."""

@@ -55,8 +55,7 @@ class Repair:
         # The queue of damaged rows, each with its number of consecutive failed attempts.
         self.damaged: dict[Damage, int] = {}
         self._attempt: _Attempt | None = None
-        seconds = context.settings.retry_seconds * _TIMEOUT_FACTOR
-        self._timeout = RetryTimeout(seconds, seconds)
+        self._timeout = RetryTimeout(context.settings.retry_seconds * _TIMEOUT_FACTOR)
 
     def add(self, damage: Damage) -> Effects:
         """Queue a damaged row, and start repairing it if the queue was empty."""

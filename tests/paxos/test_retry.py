@@ -9,9 +9,9 @@ def test_backoff_doubles_up_to_its_limit_after_any_number_of_retries():
     assert [backoff(1, 5, count) for count in (0, 1, 2, 3, 10**6)] == [1, 2, 4, 5, 5]
 
 
-def test_each_retry_doubles_the_total_wait():
-    timeout = RetryTimeout(1, 4)
-    assert [timeout.sent(0) for _ in range(5)] == [1, 1, 2, 4, 4]
+def test_neither_silence_nor_the_answer_to_a_cancelled_request_raises_the_timeout():
+    timeout = RetryTimeout(1)
+    assert [timeout.sent(0) for _ in range(5)] == [1] * 5
     timeout.cancel()
     timeout.answered(10)
     assert timeout.sent(10) == 1
@@ -19,7 +19,7 @@ def test_each_retry_doubles_the_total_wait():
 
 @pytest.mark.parametrize("latency_seconds", [0.4, 0.9, 2.7, 9.6])
 def test_late_answers_soon_need_no_retry(latency_seconds):
-    timeout, now = RetryTimeout(0.25, 1), 0
+    timeout, now = RetryTimeout(0.25), 0
     for _ in range(6):
         answer_at, copies = now + latency_seconds, 0
         while now < answer_at:
@@ -30,7 +30,7 @@ def test_late_answers_soon_need_no_retry(latency_seconds):
 
 
 def test_losing_every_first_copy_does_not_raise_the_timeout():
-    timeout = RetryTimeout(0.25, 1)
+    timeout = RetryTimeout(0.25)
     for now in range(20):
         assert timeout.sent(now) == 0.25
         timeout.sent(now + 0.25)

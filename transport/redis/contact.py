@@ -54,6 +54,7 @@ class Contact:
         self.denials = Denials(probe_channel)
         self.is_ready = False
         self.is_idle = True  # Whether no socket has made progress since the last call of maintain().
+        self.read_at = 0.0  # When the subscriber connection was last read, if there are several servers.
         # The dialer sets these two, because its thread must not use the link.
         self.ending = ""  # MOVED or NEW_LOGIN.
         self.pending_send: Callable[[], None] | None = None  # Called by the next maintain(), to send for the dialer.

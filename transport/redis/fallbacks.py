@@ -92,6 +92,10 @@ class PlainParser:
         """Add received bytes."""
         self._buffer += chunk[start : start + size]
 
+    def has_data(self) -> bool:
+        """Return whether any received bytes have yet to be parsed."""
+        return bool(self._buffer)
+
     def gets(self) -> Any:
         """Return the next reply, or False if it is incomplete.
 

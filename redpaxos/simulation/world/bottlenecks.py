@@ -8,6 +8,7 @@ from collections import Counter
 
 from msgspec.structs import replace
 
+from redpaxos.paxos.consensus.lost_proposals import is_loss_probe
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.wire import Accept
 from redpaxos.simulation.scenarios.plan import BottleneckPlan
@@ -71,6 +72,8 @@ class Bottleneck:
     def _handle(self, at: float, source: str, group: str, message: object) -> float:
         """Return when a message has been handled. As in an actor's inbox, a copy of a waiting one takes no time."""
         plan = self._plan
+        if is_loss_probe(message):
+            return self._inbox.add(at, 0.0)
         if plan.slow_kinds and type(message).__name__ not in plan.slow_kinds:
             return at
         key = (source, group, replace(message, chosen_through=0) if isinstance(message, Accept) else message)

@@ -10,8 +10,8 @@ from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import ACCEPTORS, NOTHING
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Expired, Propose, StartCampaign
-from redpaxos.paxos.messages.wire import Accepted, ChosenPage, Heartbeat, ProbeReply, Vote, VotesPage
+from redpaxos.paxos.messages.local import Chosen, Expired, StartCampaign
+from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, Probe, ProbeReply, Vote, VotesPage
 from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, started
 from tests.paxos.consensus.proposers import leading
 
@@ -45,12 +45,17 @@ def leading_with(value, time):
 
 
 def asked(learner):
-    return [send.target for send in learner.handle("n9", Expired(CATCH_UP)).send]
+    return [send.target for send in learner.handle("n9", Expired(CATCH_UP)).send if type(send.message) is not Probe]
 
 
-def propose_large(proposer):
-    proposer.handle("p1", Propose((LARGE,)))
-    return proposer.flush()
+def probe_of(learner):
+    (send,) = learner.handle("n9", Expired(CATCH_UP)).send
+    assert isinstance(send.message, Probe)
+    return send.message
+
+
+def reply_to(probe):
+    return ProbeReply(probe.number, True, FIRST, 0, probed_at=probe.probed_at)
 
 
 def votes(learner, slot):
@@ -68,49 +73,6 @@ def test_a_leader_resends_only_after_a_whole_timeout_without_progress(proposer, 
     assert [send.message.slot for send in proposer.handle("p1", Expired(RETRY)).send] == [1, 2]
 
 
-@pytest.mark.parametrize(("answer_milliseconds", "next_timeout"), [(1, 0.25), (200, 0.9)])
-def test_large_values_wait_longer_after_one_late_answer(time, answer_milliseconds, next_timeout):
-    proposer = leading_with(LARGE_VALUE, time)
-    time.milliseconds = 250
-    proposer.handle("p1", Expired(RETRY))
-    time.milliseconds += answer_milliseconds
-    proposer.handle("p1", Chosen(0, FIRST, LARGE_VALUE))
-    time.milliseconds += 250
-    proposer.handle("p1", Expired(RETRY))
-    assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == pytest.approx(next_timeout)
-
-
-@pytest.mark.parametrize(
-    ("voter", "slot", "next_timeout"),
-    [("a2", 0, 1.0), ("a1", 0, 0.25), ("a3", 0, 0.25), ("a2", 1, 0.25)],
-    ids=["repeated", "an earlier voter", "a slow minority", "the next slot"],
-)
-def test_a_repeated_vote_shows_that_the_quorum_was_late(time, voter, slot, next_timeout):
-    proposer = leading_with(LARGE_VALUE, time)
-    time.milliseconds = 250
-    proposer.handle("p1", Expired(RETRY))
-    for acceptor in ("a1", "a2"):
-        proposer.handle(acceptor, Accepted(FIRST, 0, 0))
-    proposer.handle("p1", Chosen(0, FIRST, LARGE_VALUE))
-    time.milliseconds = 750
-    proposer.handle(voter, Accepted(FIRST, slot, slot))
-    assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == next_timeout
-
-
-def test_a_repeated_vote_is_ignored_once_a_later_slot_has_needed_no_copy(time):
-    proposer = leading_with(LARGE_VALUE, time)
-    time.milliseconds = 250
-    proposer.handle("p1", Expired(RETRY))
-    time.milliseconds = 260
-    for slot in range(2):
-        proposer.handle("a2", Accepted(FIRST, slot, slot))
-        proposer.handle("p1", Chosen(slot, FIRST, LARGE_VALUE))
-    time.milliseconds = 5000
-    proposer.handle("a2", Accepted(FIRST, 0, 0))
-    proposer.handle("p1", Expired(RETRY))
-    assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == 0.25
-
-
 @pytest.mark.parametrize("value", [VALUE, LARGE_VALUE], ids=["small", "large"])
 def test_proposals_keep_their_interval_however_many_copies_are_lost(time, value):
     proposer = leading_with(value, time)
@@ -118,19 +80,6 @@ def test_proposals_keep_their_interval_however_many_copies_are_lost(time, value)
         time.milliseconds += 250
         resent = proposer.handle("p1", Expired(RETRY))
         assert (len(resent.send), started(resent)[RETRY].after_seconds) == (3, 0.25)
-
-
-def test_late_answers_hold_back_the_copies_of_a_large_value_for_three_seconds_which_retries_make_up(time):
-    proposer = leading_with(LARGE_VALUE, time)
-    for slot in range(2):
-        time.milliseconds += 8000
-        chosen = proposer.handle("p1", Chosen(slot, FIRST, LARGE_VALUE))
-    assert started(chosen)[RETRY].after_seconds == 3
-    time.milliseconds += 3000
-    for seconds in [0.125] * 22 + [0.25] * 2:
-        resent = proposer.handle("p1", Expired(RETRY))
-        assert (len(resent.send), started(resent)[RETRY].after_seconds) == (1, seconds)
-        time.milliseconds += round(1000 * seconds)
 
 
 def test_a_campaign_keeps_its_interval_however_many_copies_are_lost(time):
@@ -141,45 +90,27 @@ def test_a_campaign_keeps_its_interval_however_many_copies_are_lost(time):
         assert started(proposer.handle("p1", Expired(RETRY)))[RETRY].after_seconds == 0.25
 
 
-def test_small_proposals_keep_their_interval_after_late_answers(proposer, time):
-    for slot in range(2):
-        time.milliseconds += 250
-        proposer.handle("p1", Expired(RETRY))
-        time.milliseconds += 200
-        chosen = proposer.handle("p1", Chosen(slot, FIRST, VALUE))
-    assert started(chosen)[RETRY].after_seconds == 0.25
+@pytest.mark.parametrize("milliseconds", [60, 900], ids=["just requested", "no heartbeats"])
+def test_a_learner_asks_again_as_soon_as_a_probe_shows_that_no_page_is_in_transit(learner, time, milliseconds):
+    time.milliseconds = milliseconds
+    reply = reply_to(probe_of(learner))
+    time.milliseconds += 50
+    for source, useless in [("n9", reply), ("a1", replace(reply, probed_at=1)), ("a1", replace(reply, number=7))]:
+        assert CATCH_UP not in started(learner.handle(source, useless))
+        assert asked(learner) == []
+    assert started(learner.handle("a1", reply))[CATCH_UP].after_seconds == 0
+    assert asked(learner) == [ACCEPTORS]
+    assert CATCH_UP not in started(learner.handle("a2", reply))
 
 
-@pytest.mark.parametrize("proposed_at", [0, 100, 240])
-def test_a_large_value_is_timed_from_its_proposal_although_an_older_timer_was_running(time, proposed_at):
-    proposer = leading(time=time)
-    time.milliseconds = proposed_at
-    assert RETRY not in started(propose_large(proposer))
-    time.milliseconds = 250
-    assert proposer.handle("p1", Expired(RETRY)).send == ()
-    for slot, chosen_at in enumerate((490, 690)):
-        time.milliseconds = chosen_at
-        proposer.handle("p1", Chosen(slot, FIRST, proposer.values_in_flight()[slot]))
-        timer = started(propose_large(proposer))[RETRY]
-    assert timer.after_seconds == pytest.approx((690 - proposed_at) / 1000), "twice the mean of both latencies"
-
-
-def test_losing_the_first_copy_of_every_large_value_delays_no_retry(time):
-    proposer = leading(time=time)
-    for slot in range(4):
-        time.milliseconds += 250
-        proposer.handle("p1", Expired(RETRY))
-        assert started(propose_large(proposer))[RETRY].after_seconds == 0.25
-        time.milliseconds += 250
-        (copy,) = proposer.handle("p1", Expired(RETRY)).send
-        time.milliseconds += 5
-        proposer.handle("p1", Chosen(slot, FIRST, copy.message.value))
-
-
-def test_a_learner_waits_for_a_page_that_holds_up_the_heartbeats(learner, time):
+def test_a_reply_through_another_server_does_not_end_the_wait_for_a_page_that_is_arriving(time):
+    learner = CatchingUpLearner(LOG, replace(context("n9", time=time), is_receiving=lambda: True), empty_store("n9"))
+    learner.handle("p1", Heartbeat(FIRST, 9000))
+    assert asked(learner) == ["p1"]
     time.milliseconds = 900
+    learner.handle("p1", Heartbeat(FIRST, 9000))
+    assert CATCH_UP not in started(learner.handle("a1", reply_to(probe_of(learner))))
     assert asked(learner) == []
-    assert started(learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9000)))[CATCH_UP].after_seconds == 1.8
 
 
 @pytest.mark.parametrize(
@@ -196,16 +127,13 @@ def test_a_learner_does_not_wait_for_heartbeats_forever(learner, time):
     assert asked(learner) == [ACCEPTORS]
 
 
-@pytest.mark.parametrize(("hears_leader", "request_count"), [(True, 1), (False, 0)])
-def test_a_late_page_delays_a_retry_beyond_three_seconds_only_on_a_busy_link(
-    learner, time, hears_leader, request_count
-):
+def test_a_late_page_delays_the_next_retry_only_by_a_probe(learner, time):
     time.milliseconds = 4000
-    assert started(learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9000)))[CATCH_UP].after_seconds == 3
-    time.milliseconds = 7000
-    if hears_leader:
-        learner.handle("p1", Heartbeat(FIRST, 9000))
-    assert len(asked(learner)) == request_count
+    assert started(learner.handle("p1", ChosenPage(0, ((FIRST, VALUE),), 9000)))[CATCH_UP].after_seconds == 0.25
+    time.milliseconds = 4300
+    learner.handle("p1", Heartbeat(FIRST, 9000))
+    learner.handle("a1", reply_to(probe_of(learner)))
+    assert len(asked(learner)) == 1
 
 
 def test_a_large_duplicate_restarts_the_wait_for_the_next_page(learner):

@@ -7,9 +7,9 @@ _WITHIN_BUDGET = "tests/simulation/test_bottlenecks.py::test_the_work_is_done_wi
 MUTANTS = (
     Mutant(
         "retries have fixed intervals",
-        "RetryTimeout.sent",
-        "self.latency.timeout(now)",
-        "0.0",
+        "LostProposals.select",
+        "inquiry is None",
+        "True",
         "retries do not fill a slow link with copies",
         f"{_WITHIN_BUDGET}[distant_acceptors]",
         "traffic",
@@ -26,18 +26,18 @@ MUTANTS = (
     Mutant(
         "a learner asks again while a page holds up the heartbeats",
         "CatchingUpLearner._expired",
-        "self._link.is_busy(self._timeout.latency)",
+        "self._link.may_be_busy(expects_page=self._expects_page)",
         "False",
         "a learner does not flood its own link",
         f"{_WITHIN_BUDGET}[large_values]",
         "traffic",
     ),
     Mutant(
-        "a leader learns nothing from repeated votes",
-        "RepeatedVotes.note_vote",
-        "source == copy.acceptor",
-        "False",
-        "a late vote that closely follows a copy is not mistaken for a loss",
-        "tests/paxos/consensus/test_late_answers.py::test_a_repeated_vote_shows_that_the_quorum_was_late",
+        "a leader sends copies to acceptors that have voted",
+        "LostProposals.select",
+        "name not in voters",
+        "True",
+        "the replies of fast acceptors do not flood a slow one",
+        "tests/paxos/consensus/test_lost_proposals.py::test_only_a_reply_without_a_vote_causes_copies",
     ),
 )
