@@ -7,6 +7,8 @@ started it, also when that is killed.
 """
 
 import contextlib
+import functools
+import itertools
 import os
 import random
 import shutil
@@ -15,7 +17,7 @@ import socket
 import subprocess
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from types import TracebackType
 from typing import Any
@@ -278,9 +280,17 @@ def freeze(pid: int) -> None:
         time.sleep(0.001)
 
 
+@functools.cache
+def _own_ports(pid: int) -> Iterator[int]:
+    """Return a process's ports in turn. A port may be bound seconds later, so no other pytest worker may get it."""
+    worker = int(os.environ.get("PYTEST_XDIST_WORKER", "gw0").removeprefix("gw"))
+    ports = range(20000 + worker, 32000, int(os.environ.get("PYTEST_XDIST_WORKER_COUNT", "1")))
+    return itertools.cycle(random.SystemRandom().sample(ports, len(ports)))
+
+
 def free_port() -> int:
     """Return a free loopback port below the ephemeral range, so that it is still free after a restart."""
-    for port in random.SystemRandom().sample(range(20000, 32000), 100):
+    for port in itertools.islice(_own_ports(os.getpid()), 100):
         with socket.socket() as probe, contextlib.suppress(OSError):
             probe.bind(("127.0.0.1", port))
             return port

@@ -52,8 +52,11 @@ class Host:
     def __enter__(self) -> "Host":
         return self
 
-    def __exit__(self, *error: object) -> None:
+    def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
+        """A failed service is not restarted, so name it as the likely cause of an error."""
+        failed = {unit: process.returncode for unit, process in self.services.items() if process.poll()}
         self.crash()
+        assert not (error and failed), f"services on {self.root.name} have exited with these codes: {failed}"
 
     def crash(self) -> None:
         """Kill all services."""
