@@ -80,7 +80,7 @@ class NodeContext(Struct, frozen=True):
     leader_limits: dict[int, float] = {}
     # Returns the size of the largest JSON message that the transport carries, or 0. A reconnect may change it.
     payload_limit: Callable[[], int] | None = None
-    # Returns whether a message is arriving from one of several servers, so that later messages may have overtaken it.
+    # Returns whether messages are arriving from each of several servers. A probe may have overtaken one of them.
     is_receiving: Callable[[], bool] = bool
 
     @property

@@ -1,20 +1,27 @@
 """Tell a page that is still in transit from a lost one.
 
 The link may be slow if the leader's heartbeats have stopped, or if recent pages were late. The node then probes the
-acceptors before it repeats its request. Their replies would wait behind the page, so the first one ends the wait.
+others before it repeats its request. Their replies would wait behind the page, so the first one ends the wait.
 """
 
 from math import inf
 
+from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.context import NUMBER_BITS, NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, Effects, Send, StartTimer, sending
 from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
 from redpaxos.paxos.retry import Latency, RetryTimeout
 
 # No incarnation uses this number for a request (NodeContext.asked).
-_PROBE_NUMBER = 0xFFFF_FFFE << NUMBER_BITS
+LINK_PROBE_NUMBER = 0xFFFF_FFFE << NUMBER_BITS
 # A page is assumed to hold up the heartbeats for at most this long, unless earlier pages took longer.
 _LONGEST_SILENCE_SECONDS = 5.0
+
+
+def answer_as_learner(source: str, probe: Probe) -> Effects:
+    """Reply to such a probe, because no acceptor may be reachable. The reply carries no other information."""
+    reply = ProbeReply(probe.number, hears_leader=True, highest=ZERO, chosen_through=0, probed_at=probe.probed_at)
+    return sending(source, reply) if probe.number == LINK_PROBE_NUMBER else NOTHING
 
 
 class IncomingLink:
@@ -35,6 +42,7 @@ class IncomingLink:
         # When the first probe after a request was sent, and when the last one that ended a wait was.
         self._probed_at = -inf
         self._free_at = -inf
+        self._probe_count = 0
 
     @property
     def has_leader(self) -> bool:
@@ -52,10 +60,14 @@ class IncomingLink:
         return is_suspected or (self.timeout.sent_count > 0 and self._is_receiving())
 
     def probe(self) -> Effects:
-        """Probe the acceptors instead of repeating the request, and start the role's timer again."""
+        """Send a probe instead of repeating the request, and start the role's timer again."""
         if self._probed_at <= self.timeout.last_sent_at:
             self._probed_at = self._time.seconds
-        probe = Send(ACCEPTORS, Probe(_PROBE_NUMBER, self._time.milliseconds))
+            self._probe_count = 0
+        self._probe_count += 1
+        # There may be many learners, so they get only the first, second, fourth probe, and so on.
+        target = EVERYONE if self._probe_count.bit_count() == 1 else ACCEPTORS
+        probe = Send(target, Probe(LINK_PROBE_NUMBER, self._time.milliseconds))
         return Effects(send=(probe,), timers=(StartTimer(self._timer, self._settings.fetch_backoff_seconds),))
 
     def handle(self, source: str, message: Heartbeat | ProbeReply) -> Effects:
@@ -71,7 +83,7 @@ class IncomingLink:
         probed_at = message.probed_at / 1000 or self._probed_at
         # The reply to another role's earlier probe may have overtaken the page.
         follows_request = self.timeout.last_sent_at < self._probed_at <= probed_at
-        if message.number != _PROBE_NUMBER or not follows_request or not self._is_in_doubt():
+        if message.number != LINK_PROBE_NUMBER or not follows_request or not self._is_in_doubt():
             return NOTHING
         if self._is_receiving():
             return NOTHING

@@ -22,7 +22,7 @@ from redpaxos.paxos.consensus.page_sources import PageSources
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.incoming_link import IncomingLink
+from redpaxos.paxos.incoming_link import LINK_PROBE_NUMBER, IncomingLink, answer_as_learner
 from redpaxos.paxos.messages.local import Chosen, Expired, Forget, LocalMessage, SlotsSkipped, Trimmed
 from redpaxos.paxos.messages.replicas import SnapshotPage, SnapshotSaved
 from redpaxos.paxos.messages.wire import (
@@ -32,6 +32,7 @@ from redpaxos.paxos.messages.wire import (
     ChosenPage,
     Decided,
     Heartbeat,
+    Probe,
     ProbeReply,
     Vote,
     VotesPage,
@@ -51,6 +52,7 @@ LearnerMessage = (
     | AskChosen
     | ChosenPage
     | Heartbeat
+    | Probe
     | ProbeReply
     | SnapshotPage
     | SnapshotSaved
@@ -127,12 +129,17 @@ class CatchingUpLearner(Learner):
             case Heartbeat():
                 self._link.handle(source, message)
                 return self._note_chosen_end(source, message.chosen_through)
+            case Probe():
+                return answer_as_learner(source, message)
+            case ProbeReply() if message.number == LINK_PROBE_NUMBER:
+                # The sender may have no learner, and would then cost each round of requests a timeout.
+                return self._link.handle(source, message)
             case ProbeReply():
+                self._link.handle(source, message)
                 # No pre-vote has the number 0 (Acceptor._refer_to_learner).
                 if message.number == 0:
                     self._dropped_end = max(self._dropped_end, message.chosen_through)
-                waiting = self._note_chosen_end(source, message.chosen_through, has_learner=message.priority > 0)
-                return waiting + self._link.handle(source, message)
+                return self._note_chosen_end(source, message.chosen_through, has_learner=message.priority > 0)
             case SnapshotPage():
                 # A node that fetches a snapshot also needs the log up to its slot. Without a leader, no other message
                 # reports that slot.

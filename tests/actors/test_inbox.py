@@ -31,3 +31,13 @@ def test_a_message_that_did_not_fit_can_arrive_again_and_a_copy_is_not_counted_a
     assert (inbox.get().message.slot, inbox.dropped_count) == (0, 1)
     inbox.put_from_network(accept(2), 2)
     assert [inbox.get().message.slot for _ in range(inbox.qsize())] == [1, 2]
+
+
+def test_a_hung_actor_collects_a_bounded_number_of_callbacks():
+    inbox, calls = Inbox("a1"), []
+    inbox.put_from_network(accept(0), "key")
+    for _ in range(1000):
+        inbox.call_after(bool, lambda: calls.append(None))
+    inbox.get()
+    inbox.note_passed_on()
+    assert len(calls) == 256

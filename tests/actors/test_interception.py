@@ -16,9 +16,10 @@ from redpaxos.event_loop.incoming.mailbox import LocalDelivery
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.local import Suspected
-from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Nack, Prepare, Promise, Vote
+from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Nack, Prepare, ProbeReply, Promise, Vote
 from tests.event_loop.stage import Stage
 from tests.helpers.inbox import wait_until
+from tests.paxos.consensus.proposers import loss_probe
 
 BALLOT = Ballot(1, "n2")
 HIGHER = Ballot(2, "n2")
@@ -78,6 +79,32 @@ def test_a_queued_copy_that_will_be_discarded_does_not_keep_out_the_next(interce
         receipt.deliver()
     stage.drain()
     assert stage.said.count(Accepted(BALLOT, 5, 5)) == 1
+
+
+@pytest.mark.parametrize("is_dropped", [False, True])
+def test_a_probe_for_a_loss_waits_only_for_the_messages_ahead_of_it(interceptor, is_dropped):
+    def answers():
+        stage.drain()
+        return [type(message) for message in stage.said if isinstance(message, Accepted | ProbeReply)]
+
+    stage = new_stage(interceptor)
+    stage.play("n2", ACCEPT, loss_probe(), replace(ACCEPT, slot=6))
+    receipt = receipt_of(interceptor.inbox.get().message)
+    stage.play("n2", loss_probe())
+    assert answers() == []
+    if not is_dropped:
+        receipt.deliver()
+    interceptor.inbox.get()
+    assert answers() == ([ProbeReply] if is_dropped else [Accepted, ProbeReply])
+
+
+def test_a_probe_for_a_loss_waits_for_no_other_sender_or_group(interceptor):
+    stage = new_stage(interceptor)
+    stage.play("n3", ACCEPT)
+    stage.play("n2", ACCEPT, group=decree_group("value"))
+    interceptor.inbox.get()
+    stage.play("n2", loss_probe())
+    assert isinstance(stage.said[-1], ProbeReply)
 
 
 def test_only_a_suspected_sender_is_remembered(interceptor):

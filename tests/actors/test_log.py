@@ -1,6 +1,7 @@
 """Actors run a log: any proposer appends, and a test can cut any actor off."""
 
 import json
+import time
 from contextlib import closing
 from datetime import timedelta
 from queue import SimpleQueue
@@ -10,7 +11,7 @@ import pykka
 import pytest
 
 import redpaxos
-from redpaxos.actors import Acceptor, Learner, Network, Proposer, memory_network, redis_network
+from redpaxos.actors import Accept, Acceptor, Learner, Network, Proposer, memory_network, redis_network
 from redpaxos.testing import LocalCluster
 from tests.helpers.inbox import wait_until
 
@@ -227,3 +228,21 @@ def test_an_actor_stays_cut_off_when_it_starts_again(network, tmp_path):
         proposer.propose("blue", timeout=0.2)
     network.reconnect(proposer)
     wait_until(lambda: proposer.report()["leader"] == "p1", "the proposer leads")
+
+
+@pytest.mark.slow
+def test_a_large_value_that_a_slow_acceptor_drops_is_sent_again(network):
+    seen = []
+
+    class Moody(Acceptor):
+        def on_receive(self, message):
+            if isinstance(message, Accept) and "xxxx" in repr(message.value):
+                seen.append(message.slot)
+                if len(seen) < 3:
+                    time.sleep(0.6)
+                    return
+            super().on_receive(message)
+
+    Moody.start(network, 1, [1])
+    assert Proposer.start(network, 1, [1]).append("x" * 20_000, timeout=SECONDS).revision == 1
+    assert len(seen) >= 3

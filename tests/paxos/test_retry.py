@@ -23,7 +23,7 @@ def test_late_answers_soon_need_no_retry(latency_seconds):
     for _ in range(6):
         answer_at, copies = now + latency_seconds, 0
         while now < answer_at:
-            now += timeout.sent(now)
+            now += timeout.sent(now, backoff(0.25, 1, max(0, copies - 1)))
             copies += 1
         timeout.answered(now := answer_at)
     assert copies == 1

@@ -1,9 +1,9 @@
 """Build a proposer that leads the log."""
 
-from redpaxos.paxos.ballot import END_SLOT, ZERO
+from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import StartCampaign
+from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StartCampaign
 from redpaxos.paxos.messages.wire import Promise, Vote
 from redpaxos.paxos.settings import Settings
 from tests.helpers.node_context import FIRST, context, empty_store
@@ -16,3 +16,9 @@ def leading(*found: Vote, time=None, **settings: int) -> LogProposer:
     for acceptor in ("a1", "a2"):
         proposer.handle(acceptor, Promise(FIRST, 0, END_SLOT, found))
     return proposer
+
+
+def loss_probe():
+    """Return the probe that a leader sends behind a large value."""
+    (send,) = leading(Vote(0, Ballot(1, "p0"), bytes(20_000))).handle("p1", Expired(HEARTBEAT)).send
+    return send.message

@@ -8,7 +8,7 @@ from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, StartCampaign
 from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, Probe, ProbeReply, Vote, VotesPage
@@ -101,6 +101,23 @@ def test_a_learner_asks_again_as_soon_as_a_probe_shows_that_no_page_is_in_transi
     assert started(learner.handle("a1", reply))[CATCH_UP].after_seconds == 0
     assert asked(learner) == [ACCEPTORS]
     assert CATCH_UP not in started(learner.handle("a2", reply))
+
+
+def test_the_reply_to_a_probe_adds_no_source_of_pages(learner, time):
+    time.milliseconds = 60
+    learner.handle("a1", replace(reply_to(probe_of(learner)), chosen_through=9000))
+    assert [asked(learner) for _ in range(3)] == [[ACCEPTORS], ["p1"], [ACCEPTORS]]
+
+
+def test_other_learners_get_some_probes_so_that_catch_up_needs_no_acceptor(learner, time):
+    time.milliseconds = 900
+    probes = [learner.handle("n9", Expired(CATCH_UP)).send[0] for _ in range(8)]
+    assert [count for count, probe in enumerate(probes, 1) if probe.target == EVERYONE] == [1, 2, 4, 8]
+    other = CatchingUpLearner(LOG, context(), empty_store())
+    assert other.handle("n9", Probe(1)) == NOTHING, "only acceptors answer a pre-vote"
+    (reply,) = other.handle("n9", probes[0].message).send
+    learner.handle("p1", reply.message)
+    assert len(asked(learner)) == 1
 
 
 def test_a_reply_through_another_server_does_not_end_the_wait_for_a_page_that_is_arriving(time):

@@ -64,7 +64,7 @@ def test_a_stuck_learner_asks_the_nodes_ahead_in_turn_and_then_the_acceptors() -
     learner.handle("p2", LEADER_KNOWS_FIVE)
     asked = [learner.handle("n9", Expired(CATCH_UP)) for _ in range(4)]
     assert asked == [
-        sending("p2", AskChosen(0)) + waiting(SETTINGS.retry_seconds),
+        sending("p2", AskChosen(0)) + WAIT,
         sending("p1", AskChosen(0)) + WAIT,
         sending(ACCEPTORS, AskVotes(0, 4)) + WAIT,
         sending("p2", AskChosen(0)) + WAIT,
