@@ -8,7 +8,7 @@ from math import inf
 
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.context import NUMBER_BITS, NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, Effects, Send, StartTimer, sending
+from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, sending
 from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
 from redpaxos.paxos.retry import Latency, RetryTimeout
 
@@ -42,7 +42,6 @@ class IncomingLink:
         # When the first probe after a request was sent, and when the last one that ended a wait was.
         self._probed_at = -inf
         self._free_at = -inf
-        self._probe_count = 0
 
     @property
     def has_leader(self) -> bool:
@@ -59,16 +58,13 @@ class IncomingLink:
         is_suspected = self._is_in_doubt() and (is_early or is_silent or late_seconds > 0)
         return is_suspected or (self.timeout.sent_count > 0 and self._is_receiving())
 
-    def probe(self) -> Effects:
-        """Send a probe instead of repeating the request, and start the role's timer again."""
+    def probe(self, *sources: str) -> Effects:
+        """Probe the acceptors and these sources of pages, and start the role's timer again."""
         if self._probed_at <= self.timeout.last_sent_at:
             self._probed_at = self._time.seconds
-            self._probe_count = 0
-        self._probe_count += 1
-        # There may be many learners, so they get only the first, second, fourth probe, and so on.
-        target = EVERYONE if self._probe_count.bit_count() == 1 else ACCEPTORS
-        probe = Send(target, Probe(LINK_PROBE_NUMBER, self._time.milliseconds))
-        return Effects(send=(probe,), timers=(StartTimer(self._timer, self._settings.fetch_backoff_seconds),))
+        probe = Probe(LINK_PROBE_NUMBER, self._time.milliseconds)
+        sends = tuple(Send(target, probe) for target in (ACCEPTORS, *sources))
+        return Effects(send=sends, timers=(StartTimer(self._timer, self._settings.fetch_backoff_seconds),))
 
     def handle(self, source: str, message: Heartbeat | ProbeReply) -> Effects:
         """Record a sign that the leader is alive or gone, or that the link is free."""

@@ -229,7 +229,7 @@ class CatchingUpLearner(Learner):
             return NOTHING
         if is_behind and self.next_slot == self._waiting_at:
             if self.group == LOG and self._link.may_be_busy(expects_page=self._expects_page):
-                return self._link.probe()
+                return self._link.probe(*(self._sources.learners or [LEARNERS]))
             self._is_fetching = False
             if self._was_declined:
                 self._timeout.cancel()

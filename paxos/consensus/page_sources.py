@@ -20,6 +20,11 @@ class PageSources:
         # A learner that has shown that it is alive and ahead since the last request, if there is one.
         self.live_learner = ""
 
+    @property
+    def learners(self) -> list[str]:
+        """The nodes that are known to have a learner."""
+        return [node for node, has_learner in self._ahead.items() if has_learner]
+
     def note_ahead(self, node: str, *, has_learner: bool) -> None:
         """Record that a node has reported slots that this one lacks."""
         self._ahead[node] = self._ahead.pop(node, False) or has_learner

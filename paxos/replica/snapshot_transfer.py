@@ -218,7 +218,8 @@ class SnapshotTransfer:
                 assert_never(message)
 
     def _expired(self) -> Effects:
-        return self.link.probe() if not self._is_answered and self.link.may_be_busy() else self._ask()
+        may_be_in_transit = not self._is_answered and self.link.may_be_busy()
+        return self.link.probe(self._source or LEARNERS) if may_be_in_transit else self._ask()
 
     def _ask(self) -> Effects:
         """Request the next pages. After several requests without a response, broadcast to all replicas."""

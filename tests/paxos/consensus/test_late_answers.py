@@ -8,7 +8,7 @@ from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING
+from redpaxos.paxos.effects import ACCEPTORS, NOTHING
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, StartCampaign
 from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, Probe, ProbeReply, Vote, VotesPage
@@ -49,7 +49,7 @@ def asked(learner):
 
 
 def probe_of(learner):
-    (send,) = learner.handle("n9", Expired(CATCH_UP)).send
+    send, _ = learner.handle("n9", Expired(CATCH_UP)).send
     assert isinstance(send.message, Probe)
     return send.message
 
@@ -109,10 +109,11 @@ def test_the_reply_to_a_probe_adds_no_source_of_pages(learner, time):
     assert [asked(learner) for _ in range(3)] == [[ACCEPTORS], ["p1"], [ACCEPTORS]]
 
 
-def test_other_learners_get_some_probes_so_that_catch_up_needs_no_acceptor(learner, time):
+def test_its_sources_get_every_probe_so_that_catch_up_needs_no_acceptor(learner, time):
     time.milliseconds = 900
-    probes = [learner.handle("n9", Expired(CATCH_UP)).send[0] for _ in range(8)]
-    assert [count for count, probe in enumerate(probes, 1) if probe.target == EVERYONE] == [1, 2, 4, 8]
+    for _ in range(8):
+        probes = learner.handle("n9", Expired(CATCH_UP)).send
+        assert [probe.target for probe in probes] == [ACCEPTORS, "p1"]
     other = CatchingUpLearner(LOG, context(), empty_store())
     assert other.handle("n9", Probe(1)) == NOTHING, "only acceptors answer a pre-vote"
     (reply,) = other.handle("n9", probes[0].message).send
