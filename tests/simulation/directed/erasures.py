@@ -139,7 +139,9 @@ def poll_behind_an_erasure(run, client):
         run.append(client, 6)
         run.erase(client, 2)
         run.sleep(0.3)
-    run.sleep(1.0)
+    # One page of votes would bring the entry together with its erasure.
+    with losing(run.network, lambda source, target, kind: kind == "VotesPage"):
+        run.sleep(1.0)
 
 
 @_seeded(snapshot_bytes=1, kept_log_bytes=1)
