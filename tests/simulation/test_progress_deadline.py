@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.runs.simulation import run
-from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED, STOPPED_BY_DAMAGE
+from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED, ROW_REPAIRED, STOPPED_BY_DAMAGE
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 
@@ -28,15 +28,25 @@ PLAN = upgraded(
         is_founded=True,
     )
 )
+NO_TAKEOVER = ("redpaxos.paxos.scrub.damaged_leader", "_WAIT_FACTOR", 1000)
+
+
+def test_the_restarted_node_takes_over_before_the_leader_gives_up():
+    result = run(plan=PLAN)
+    assert result.violation is None, result.report()
+    assert result.fired[ROW_REPAIRED]
+    assert not result.fired[STOPPED_BY_DAMAGE]
 
 
 def test_the_deadline_counts_from_the_stop_of_a_node_that_cannot_repair_a_row():
-    result = run(plan=PLAN)
+    result = run(plan=replace(PLAN, limits=(NO_TAKEOVER,)))
     assert result.violation is None, result.report()
     assert result.fired[STOPPED_BY_DAMAGE] == 1
     assert result.recovery_seconds > PLAN.calm_seconds
 
 
 def test_a_node_that_never_gives_up_is_a_stall():
-    result = run(plan=replace(PLAN, limits=(("redpaxos.paxos.scrub.repair", "FAILED_ATTEMPT_COUNT", 1000),)))
+    result = run(
+        plan=replace(PLAN, limits=(NO_TAKEOVER, ("redpaxos.paxos.scrub.repair", "FAILED_ATTEMPT_COUNT", 1000)))
+    )
     assert result.violation.invariant == "progress"
