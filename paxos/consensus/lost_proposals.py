@@ -92,5 +92,7 @@ class LostProposals:
 
     def _current(self, phase: Phase, slot: int) -> _Inquiry | None:
         inquiry = self._inquiry
-        is_current = inquiry is not None and (inquiry.ballot, inquiry.slot) == (phase.ballot, slot)
-        return inquiry if is_current and isinstance(phase, Leading) else None
+        if inquiry is None or not isinstance(phase, Leading):
+            return None
+        is_same_proposal = inquiry.ballot == phase.ballot and inquiry.slot == slot
+        return inquiry if is_same_proposal else None
