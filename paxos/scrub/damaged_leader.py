@@ -11,7 +11,7 @@ from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, sending
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.leadership import AskReady, TakeOver
+from redpaxos.paxos.messages.leadership import TakeOver
 from redpaxos.paxos.messages.local import DamageFound, Deposed, Elected
 from redpaxos.paxos.messages.wire import AskChosen
 from redpaxos.paxos.scrub.repair import is_damaged
@@ -63,11 +63,8 @@ class DamagedLeader:
         now = self._time.milliseconds
         first_asked_at, wait = self._waits[row].setdefault(node, (now, self._wait_milliseconds))
         waited = now - first_asked_at
-        if waited < wait / 2:
-            return NOTHING
         if waited < wait:
-            # A node that has restarted may campaign only after it has probed the acceptors, which this makes it do.
-            return sending(node, AskReady(self._ballot, row.slot + 1))
+            return NOTHING
         # The wait doubles, because each campaign interrupts the cluster, and may fail.
         self._waits[row][node] = first_asked_at, 2 * waited
         return sending(node, TakeOver(self._ballot))

@@ -75,7 +75,8 @@ def test_a_transferee_does_not_lead_with_a_ballot_that_its_store_has_forgotten()
 
     transferee = cluster.proposer(2)
     transferee.handle("p2", Heartbeat(leader, 0))
-    assert transferee.handle("p2", TakeOver(leader)).send == (), "it does not know yet what was promised"
+    (sent,) = transferee.handle("p2", TakeOver(leader)).send
+    assert isinstance(sent.message, Probe), "it does not know yet what was promised"
     (ready,) = cluster.carry(transferee.handle("p2", AskReady(leader, 0)).send, transferee)
     assert isinstance(ready.message, Ready)
     with pytest.raises(StaleStoreError, match=r"this node used 2\.p1"):
@@ -93,4 +94,4 @@ def test_a_late_answer_to_an_earlier_incarnation_is_ignored() -> None:
     transferee.handle("p2", Heartbeat(leader, 0))
     for name, reply in late:
         assert transferee.handle(name, reply).send == ()
-    assert transferee.handle("p2", TakeOver(leader)).send == ()
+    assert [type(send.message) for send in transferee.handle("p2", TakeOver(leader)).send] == [Probe]

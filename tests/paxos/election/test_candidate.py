@@ -488,10 +488,20 @@ def test_a_transferee_campaigns_only_after_a_quorum_has_answered_this_incarnatio
     candidate.handle("p2", Heartbeat(LEADER, 0))
     candidate.handle("a1", ProbeReply(TRANSFEREES_PROBE, True, LEADER, 0))
     candidate.handle(source, ProbeReply(number, True, LEADER, 0))
-    assert candidate.handle("p1", TakeLeadership(LEADER)) == NOTHING
+    assert candidate.handle("p1", TakeLeadership(LEADER)).send_local == ()
+    assert not isinstance(candidate.phase, Campaigning)
     promised = Ballot(5, "p1")
     candidate.handle("a2", ProbeReply(TRANSFEREES_PROBE, True, promised, 0))
     assert candidate.handle("p1", TakeLeadership(LEADER)).send_local == (StartCampaign(promised),)
+
+
+def test_a_restarted_node_probes_the_acceptors_and_follows_the_next_request_to_take_over():
+    candidate = new_candidate()
+    candidate.handle("p2", Heartbeat(LEADER, 0))
+    (probe,) = candidate.handle("p1", TakeLeadership(LEADER)).send
+    for acceptor in ("a1", "a2"):
+        assert candidate.handle(acceptor, ProbeReply(probe.message.number, False, LEADER, 0)) == NOTHING
+    assert candidate.handle("p1", TakeLeadership(LEADER)).send_local == (StartCampaign(LEADER),)
 
 
 def test_incarnations_of_a_node_use_different_pre_vote_numbers() -> None:

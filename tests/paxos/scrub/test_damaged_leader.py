@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.leadership import AskReady, TakeOver
+from redpaxos.paxos.messages.leadership import TakeOver
 from redpaxos.paxos.messages.local import StepDown
 from redpaxos.paxos.messages.wire import AskChosen
 from redpaxos.paxos.storage.damage import Damage
@@ -41,13 +41,6 @@ def takeover_seconds(leader, slot=ROW.slot):
 def test_the_wait_before_each_takeover_doubles(leader):
     damage(leader)
     assert takeover_seconds(leader) == [2, 4, 8, 16]
-
-
-def test_the_node_is_first_asked_to_get_ready_because_it_may_have_restarted(leader):
-    damage(leader)
-    for expected in ([], [AskReady(FIRST, ROW.slot + 1)], [TakeOver(FIRST)]):
-        assert leader.receive(AskChosen(ROW.slot), "p2")[:1] == expected
-        leader.context.time.milliseconds += 1000
 
 
 def test_a_node_that_needs_another_slot_does_not_take_over(leader):
