@@ -8,8 +8,9 @@ from math import inf
 
 from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.context import NUMBER_BITS, NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, sending
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, Effects, Send, StartTimer, sending
 from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
+from redpaxos.paxos.releases import LINK_PROBE_RELEASE
 from redpaxos.paxos.retry import Latency, RetryTimeout
 
 # No incarnation uses this number for a request (NodeContext.asked).
@@ -37,11 +38,13 @@ class IncomingLink:
         self._node = context.node
         self._time = context.time
         self._settings = context.settings
+        self._releases = context.releases
         self._is_receiving = context.is_receiving
         self._heartbeat_at = -inf
         # When the first probe after a request was sent, and when the last one that ended a wait was.
         self._probed_at = -inf
         self._free_at = -inf
+        self._broadcast_at = -inf
 
     @property
     def has_leader(self) -> bool:
@@ -55,15 +58,22 @@ class IncomingLink:
         longest_seconds = max(_LONGEST_SILENCE_SECONDS, late_seconds)
         is_silent = 1.5 * self._settings.heartbeat_seconds < now - self._heartbeat_at < longest_seconds
         is_early = expects_page and 0 < now - self.timeout.last_sent_at < self._settings.retry_seconds
-        is_suspected = self._is_in_doubt() and (is_early or is_silent or late_seconds > 0)
+        can_probe = self._releases.cluster >= LINK_PROBE_RELEASE
+        is_suspected = can_probe and self._is_in_doubt() and (is_early or is_silent or late_seconds > 0)
         return is_suspected or (self.timeout.sent_count > 0 and self._is_receiving())
 
     def probe(self, *sources: str) -> Effects:
         """Probe the acceptors and these sources of pages, and start the role's timer again."""
+        now = self._time.seconds
+        targets = (ACCEPTORS, *sources)
         if self._probed_at <= self.timeout.last_sent_at:
-            self._probed_at = self._time.seconds
+            self._probed_at = now
+        elif now - self._broadcast_at >= self._settings.retry_seconds:
+            # Those nodes may all be down. There may be many others, so only some probes go to them.
+            self._broadcast_at = now
+            targets = (EVERYONE,)
         probe = Probe(LINK_PROBE_NUMBER, self._time.milliseconds)
-        sends = tuple(Send(target, probe) for target in (ACCEPTORS, *sources))
+        sends = tuple(Send(target, probe) for target in targets)
         return Effects(send=sends, timers=(StartTimer(self._timer, self._settings.fetch_backoff_seconds),))
 
     def handle(self, source: str, message: Heartbeat | ProbeReply) -> Effects:

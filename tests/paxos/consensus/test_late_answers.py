@@ -8,10 +8,11 @@ from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING
+from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, StartCampaign
 from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, Probe, ProbeReply, Vote, VotesPage
+from redpaxos.paxos.releases import LINK_PROBE_RELEASE
 from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, started
 from tests.paxos.consensus.proposers import leading
 
@@ -34,7 +35,13 @@ def proposer(time):
 @pytest.fixture
 def learner(time):
     """A learner that has asked the leader for a page at the time 0."""
-    learner = CatchingUpLearner(LOG, context("n9", time=time), empty_store("n9"))
+    return waiting_learner(time, LINK_PROBE_RELEASE)
+
+
+def waiting_learner(time, release):
+    node = context("n9", time=time)
+    node.releases.turn_to(release)
+    learner = CatchingUpLearner(LOG, node, empty_store("n9"))
     learner.handle("p1", Heartbeat(FIRST, 9000))
     assert asked(learner) == ["p1"]
     return learner
@@ -109,11 +116,17 @@ def test_the_reply_to_a_probe_adds_no_source_of_pages(learner, time):
     assert [asked(learner) for _ in range(3)] == [[ACCEPTORS], ["p1"], [ACCEPTORS]]
 
 
-def test_its_sources_get_every_probe_so_that_catch_up_needs_no_acceptor(learner, time):
+def test_a_learner_waits_for_no_probe_while_older_learners_may_ignore_it(time):
+    learner = waiting_learner(time, LINK_PROBE_RELEASE - 1)
     time.milliseconds = 900
-    for _ in range(8):
+    assert [asked(learner) for _ in range(2)] == [[ACCEPTORS], ["p1"]]
+
+
+def test_sources_get_every_probe_and_other_learners_some_so_that_catch_up_needs_no_acceptor(learner, time):
+    for count in range(20):
+        time.milliseconds = 900 + 60 * count
         probes = learner.handle("n9", Expired(CATCH_UP)).send
-        assert [probe.target for probe in probes] == [ACCEPTORS, "p1"]
+        assert [probe.target for probe in probes] == ([EVERYONE] if count % 5 == 1 else [ACCEPTORS, "p1"])
     other = CatchingUpLearner(LOG, context(), empty_store())
     assert other.handle("n9", Probe(1)) == NOTHING, "only acceptors answer a pre-vote"
     (reply,) = other.handle("n9", probes[0].message).send
