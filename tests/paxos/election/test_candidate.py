@@ -495,13 +495,16 @@ def test_a_transferee_campaigns_only_after_a_quorum_has_answered_this_incarnatio
     assert candidate.handle("p1", TakeLeadership(LEADER)).send_local == (StartCampaign(promised),)
 
 
-def test_a_restarted_node_probes_the_acceptors_and_follows_the_next_request_to_take_over():
+def test_a_restarted_node_takes_over_as_soon_as_a_quorum_has_answered_its_probe():
     candidate = new_candidate()
     candidate.handle("p2", Heartbeat(LEADER, 0))
     (probe,) = candidate.handle("p1", TakeLeadership(LEADER)).send
-    for acceptor in ("a1", "a2"):
-        assert candidate.handle(acceptor, ProbeReply(probe.message.number, False, LEADER, 0)) == NOTHING
-    assert candidate.handle("p1", TakeLeadership(LEADER)).send_local == (StartCampaign(LEADER),)
+    promised = Ballot(5, "p1")
+    reply = ProbeReply(probe.message.number, True, promised, 0)
+    for source in ("a1", "a1", "x1"):
+        assert candidate.handle(source, reply) == NOTHING
+    assert candidate.handle("a2", reply).send_local == (StartCampaign(promised),)
+    assert candidate.handle("a3", reply) == NOTHING
 
 
 def test_incarnations_of_a_node_use_different_pre_vote_numbers() -> None:
