@@ -5,6 +5,7 @@ simulated run, unchanged and with each kind of tampering.
 """
 
 from collections.abc import Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Any
 
@@ -33,7 +34,7 @@ pytestmark = [pytest.mark.needs("java"), pytest.mark.timeout(600)]
 
 _EVENT_LIMIT = 80
 _SEED_COUNT = 40
-# The search for a trace with two leaders ends at the first one.
+# A search for a trace with certain events ends at the first one.
 _SEARCHED_SEED_COUNT = 400
 _MISTAKEN_SEED_COUNT = 200
 _MISTAKEN_TRACE_COUNT = 40
@@ -55,6 +56,9 @@ def _traces(seed_count: int = _SEED_COUNT) -> Iterator[list[Event]]:
 @pytest.mark.prove
 def test_simulated_runs_are_behaviours_of_the_model() -> None:
     traces = list(_traces())
+    # Few runs catch up within the event limit, and any change of timing selects other ones.
+    catching_up = (events for events in _traces(_SEARCHED_SEED_COUNT) if "Chosen" in {event.kind for event in events})
+    traces += islice(catching_up, 1)
     kinds = {event.kind for events in traces for event in events}
     assert kinds == {"Prepare", "Promise", "Accept", "Accepted", "Nack", "Chosen", "Decided", "Restart"}
     assert sum(map(len, traces)) > 400
