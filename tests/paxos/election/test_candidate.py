@@ -507,6 +507,17 @@ def test_a_restarted_node_takes_over_as_soon_as_a_quorum_has_answered_its_probe(
     assert candidate.handle("a3", reply) == NOTHING
 
 
+def test_a_late_reply_does_not_repeat_a_takeover_that_has_failed():
+    candidate = new_candidate()
+    candidate.handle("p2", Heartbeat(LEADER, 0))
+    (probe,) = candidate.handle("p1", TakeLeadership(LEADER)).send
+    for acceptor in ("a1", "a2"):
+        candidate.handle(acceptor, ProbeReply(TRANSFEREES_PROBE, True, LEADER, 0))
+    assert candidate.handle("p1", TakeLeadership(LEADER)).send_local == (StartCampaign(LEADER),)
+    candidate.handle("p1", Deposed(Ballot(9, "p3")))
+    assert candidate.handle("a3", ProbeReply(probe.message.number, True, LEADER, 0)) == NOTHING
+
+
 def test_incarnations_of_a_node_use_different_pre_vote_numbers() -> None:
     numbers = []
     for incarnation in (1, 2, (1 << 32) + 2):
