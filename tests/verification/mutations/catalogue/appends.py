@@ -29,7 +29,7 @@ MUTANTS = (
         "request.is_proposed = True",
         "request.is_proposed = True\n"
         "asked = request.command\n"
-        "last = self._store_reader.learned_end(self.group)[1] - 1\n"
+        "last = self._appender.store_reader.learned_end(self.group)[1] - 1\n"
         "if asked.id and getattr(asked, 'if_last_revision', None) == last:\n"
         "    request.command = Append(asked.id, asked.values, asked.is_batch, None, asked.after)",
         "of two appends in flight with the same condition, at most one succeeds",

@@ -56,7 +56,7 @@ _APPENDS = (
         "CommandHandler._queue_or_answer",
         "if entries:",
         "for p in getattr(command, 'parts', ()) if entries else ():\n"
-        "    last = self._store_reader.last_version(p.stream)\n"
+        "    last = self._appender.store_reader.last_version(p.stream)\n"
         "    if p.if_version not in (None, last):\n"
         "        return Outcome(command.id, OutcomeKind.CONFLICT, (), '', self.leader, attempts, 0, p.stream, last)\n"
         "if entries:",

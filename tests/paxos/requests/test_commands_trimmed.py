@@ -1,0 +1,42 @@
+"""A replica that catches up gets digests in place of trimmed values, and must still recognize a retry."""
+
+import pytest
+
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Chosen, JsonCommands, Trimmed
+from redpaxos.paxos.published.announcements import repetition
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.slots.placeholders import trimmed_value
+from redpaxos.paxos.storage.records import Horizon
+from redpaxos.paxos.values import Command
+from tests.helpers.handlers import lone_command_handler
+from tests.helpers.node_context import BLUE, FIRST, context, empty_store
+from tests.paxos.requests.command_handlers import BLUE_ENTRY, rejections, submit
+
+
+@pytest.fixture(params=["stored", "not stored yet"])
+def handler(request):
+    """The handler of a node that has copied a peer's horizon, and the slot of BLUE without its value."""
+    store = empty_store()
+    replica = Replica(LOG, store)
+    purged = encode_batch(FIRST, (Command(BLUE.id, trimmed_value(BLUE.value)),))
+    effects = replica.handle("p1", Trimmed(Horizon(LOG, first_revision=2)))
+    effects += replica.handle("p1", Chosen(0, FIRST, purged))
+    if request.param == "stored":
+        store.write(effects.persist, sync=False)
+    return lone_command_handler(LOG, context(), store, replica.appender)
+
+
+def test_a_published_retry_is_a_repeat_with_its_own_value(handler):
+    assert handler.handle("p1", JsonCommands((BLUE,), ("",))).announce == (repetition(LOG, BLUE_ENTRY),)
+
+
+def test_a_clients_retry_gets_its_own_value(handler):
+    (sent,) = handler.handle("client", submit(BLUE)).send
+    assert sent.message.entries == (BLUE_ENTRY,)
+
+
+def test_another_value_is_refused_and_the_digest_is_not_announced_as_a_value(handler):
+    (refusal,) = rejections(handler.handle("p1", JsonCommands((Command(BLUE.id, b"2"),), ("",))))
+    assert refusal["reason"] == "the id was already chosen at revision 1, whose value is trimmed"
