@@ -1,5 +1,7 @@
 """A replica that catches up gets digests in place of trimmed values, and must still recognize a retry."""
 
+import json
+
 import pytest
 
 from redpaxos.paxos.groups import LOG
@@ -9,7 +11,7 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.records import Horizon
-from redpaxos.paxos.values import Command
+from redpaxos.paxos.values import Append, Command, Trim
 from tests.helpers.handlers import lone_command_handler
 from tests.helpers.node_context import BLUE, FIRST, context, empty_store
 from tests.paxos.requests.command_handlers import BLUE_ENTRY, rejections, submit
@@ -40,3 +42,16 @@ def test_a_clients_retry_gets_its_own_value(handler):
 def test_another_value_is_refused_and_the_digest_is_not_announced_as_a_value(handler):
     (refusal,) = rejections(handler.handle("p1", JsonCommands((Command(BLUE.id, b"2"),), ("",))))
     assert refusal["reason"] == "the id was already chosen at revision 1, whose value is trimmed"
+
+
+@pytest.mark.parametrize("trimmed_count", [1, 2, 3, 4])
+def test_the_rest_of_a_partly_trimmed_batch_does_not_answer_a_proposal_without_an_id(trimmed_count):
+    store = empty_store()
+    replica = Replica(LOG, store)
+    handler = lone_command_handler(LOG, context(), store, replica.appender)
+    proposal = Command("", b"7")
+    handler.handle("p1", JsonCommands((proposal,), ("me",)))
+    actions = (BLUE, Append("another", (b"7", b"7", b"7"), is_batch=True), proposal, Trim(trimmed_count + 1, 1))
+    *_, executed = replica.handle("p1", Chosen(0, FIRST, encode_batch(FIRST, actions))).send_local
+    (reply,) = handler.handle("p1", executed).announce
+    assert json.loads(reply.payload)["revision"] == 5
