@@ -1,6 +1,7 @@
 """The version of the package.
 
-Release N has the version 0.N.0, and 0.N.0.dev0 until it is finished. The build reads this file.
+It ends in `.dev0` until it is finished. The build reads this file. Formats have their own number, the *release*, which
+not every version raises (paxos/storage/formats.py).
 """
 
-__version__ = "0.12.0"
+__version__ = "0.13.0.dev0"

@@ -25,10 +25,12 @@ pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
 # Earlier actors have no data directory, and cannot join those of other processes.
 FIRST_ACTOR_RELEASE = 7
+# The versions from which an upgrade raises the cluster version.
+RAISED = [number for number in EARLIER if number < RELEASE]
 CLUSTERS = [
-    pytest.param((layout, number), id=f"{layout}-{number}", marks=() if number == EARLIER[-1] else pytest.mark.prove)
+    pytest.param((layout, number), id=f"{layout}-{number}", marks=() if number == RAISED[-1] else pytest.mark.prove)
     for layout, first in ((NODES, 1), (ACTORS, FIRST_ACTOR_RELEASE))
-    for number in EARLIER
+    for number in RAISED
     if number >= first
 ]
 
@@ -215,6 +217,50 @@ def test_the_former_release_opens_no_store_after_finalization_and_fails_its_heal
     cluster.kill("late")
     cluster.start("n3")
     eventually(lambda: run(cluster, "status --check --node n3")[0] == 0)
+
+
+@pytest.mark.parametrize("layout", [pytest.param(NODES, marks=pytest.mark.prove), ACTORS])
+def test_the_previous_version_reopens_every_directory_after_an_upgrade_under_load(
+    redis_server, tmp_path, releases, layout
+):
+    """The cluster version is held only if this version would raise it."""
+    former = releases[EARLIER[-1]]
+
+    def has_versions(versions):
+        return "versions: " + ", ".join(map(" has ".join, sorted(versions.items()))) in run(cluster, "status")[1]
+
+    with (
+        Cluster(redis_server, tmp_path, name=f"back-{layout}", layout=layout) as cluster,
+        cluster.client() as client,
+        former.client(cluster) as old,
+        former.client(cluster) as worker,
+    ):
+        if former.number in RAISED:
+            cluster.configure(max_cluster_version=former.number)
+        cluster.start(release=former)
+        old(BEGIN, name="old", read=0)
+        load = Load(client)
+        versions = dict.fromkeys(cluster.roles, f"0.{former.number}")
+        with working(load.propose, load.add, partial(use, old)) as await_more, consuming(client, worker):
+            for node in cluster.roles:
+                assert cluster.terminate(node) == 0
+                cluster.start(node)
+                versions[node] = "0." + redpaxos.__version__.split(".")[1]
+                eventually(partial(has_versions, versions))
+                await_more(3)
+            cluster.kill_leader(client)
+            await_more(3)
+        load.require_nothing_lost(cluster)
+
+        # A stopped replica leaves a snapshot, and the killed processes leave their journals.
+        assert cluster.terminate(cluster.replicas[-1]) == 0
+        cluster.close()
+        cluster.start(release=former)
+        eventually(partial(has_versions, dict.fromkeys(cluster.roles, f"0.{former.number}")))
+        cluster.settle(client)
+        load.require_nothing_lost(cluster)
+        assert old("lock.holds(timeout=20)")
+        assert not cluster.ended()
 
 
 def test_short_reads_of_an_old_client_outlast_the_wait_of_a_starting_node(redis_server, tmp_path, releases):

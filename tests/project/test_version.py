@@ -1,6 +1,4 @@
-"""One number: the package's version names the release on the wire, and everything that shows a version
-shows that one.
-"""
+"""The package's version determines the release on the wire, and everything that shows a version shows that one."""
 
 import re
 import subprocess
@@ -10,10 +8,11 @@ from pathlib import Path
 import redpaxos
 from redpaxos.paxos.messages.codec import LATEST_WIRE_VERSION
 from redpaxos.paxos.storage import formats
-from redpaxos.paxos.storage.formats import RELEASE, snapshot_format, store_format, wire_version
+from redpaxos.paxos.storage.formats import KEPT_RELEASES, RELEASE, snapshot_format, store_format, wire_version
 from tests.helpers.releases import EARLIER
 
 ROOT = Path(__file__).resolve().parents[2]
+MINOR = int(re.fullmatch(r"0\.(\d+)\.\d+(\.dev\d+)?", redpaxos.__version__)[1])
 
 
 def printed(*arguments):
@@ -22,9 +21,10 @@ def printed(*arguments):
     ).stdout.strip()
 
 
-def test_the_version_names_the_release_on_the_wire():
-    release = re.fullmatch(r"0\.(\d+)\.\d+(\.dev\d+)?", redpaxos.__version__)[1]
-    assert wire_version(int(release)) == LATEST_WIRE_VERSION
+def test_the_version_names_the_release_on_the_wire_or_keeps_an_earlier_one():
+    assert wire_version(KEPT_RELEASES.get(MINOR, MINOR)) == LATEST_WIRE_VERSION
+    assert max(RELEASE, *KEPT_RELEASES) == MINOR
+    assert RELEASE not in KEPT_RELEASES
 
 
 def test_the_command_line_and_the_build_have_that_version():
@@ -46,4 +46,4 @@ def test_the_table_of_formats_has_those_of_this_release():
 
 
 def test_every_earlier_release_is_kept_for_the_tests():
-    assert tuple(range(1, RELEASE)) == EARLIER
+    assert tuple(range(1, MINOR)) == EARLIER

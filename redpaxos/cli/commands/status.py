@@ -130,7 +130,7 @@ def _show_cluster(cluster: Cluster, timeout: float, *, as_json: bool) -> int:
         if usage := usage_in(health.reports):
             print_line(usage.line)
         print_line(copies_line(health))
-        print_line("versions: " + ", ".join(f"{report.node} has 0.{report.release}" for report in health.reports))
+        print_line("versions: " + ", ".join(f"{report.node} has {report.minor_version}" for report in health.reports))
         print_line(health.release_line())
         for line in health.absences(waiting) + parked:
             print_line((line, "yellow"))

@@ -2,14 +2,14 @@
 
 import pytest
 
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.paxos.storage.formats import KEPT_RELEASES, RELEASE
 from tests.compatibility.release_4.hotel import OPTIONS, Hotel
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.member_changes import run
-from tests.helpers.releases import wheel_of
+from tests.helpers.releases import EARLIER, wheel_of
 from tests.helpers.stores import unpack
 
-pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", [4, 5, 6, 7, 8, 9, 10, 11])]
+pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.parametrize("release", EARLIER[3:])]
 
 
 def require_whole(client):
@@ -34,7 +34,8 @@ def test_a_store_opens_with_all_its_data_and_keeps_its_id_through_the_upgrade(
         require_whole(client)
         assert [entry.value for entry in client.log()] == list(range(1, 21))
         assert client.propose(3, id="order-3", timeout=20).revision == 3
-        assert {report["cluster_release"] for report in client.status(timeout=0.3)} == {release}
+        stored = KEPT_RELEASES.get(release, release)
+        assert {report["cluster_release"] for report in client.status(timeout=0.3)} == {stored}
         cluster.start("n2", options=OPTIONS)
         turned = [(RELEASE, (tmp_path / "cluster-id").read_text())] * 6
         eventually(lambda: [(report["cluster_release"], report["cluster_id"]) for report in client.status()] == turned)
