@@ -5,6 +5,8 @@
 
 If it misses a Decided, it fetches the value from the other actors. Its rules of Paxos are in
 paxos/consensus/learner.py, and its on_receive() is in member.py.
+
+consume() does not read from this learner. Its worker is a client that reads from the leader (workers.py).
 """
 
 import logging
@@ -76,13 +78,16 @@ class Learner(Member):
         An entry is handled when on_receive() returns, and is retried if it raises. The value of propose() is not an
         entry, and is not delivered.
 
+        - The worker joins once the receiver's on_start() has returned, and `/ready` fails until then. The learner fails
+          if the receiver has no on_receive() of its own.
         - The worker waits indefinitely for its cluster, also at its start.
         - A stopping learner awaits the running calls, commits, and then runs on_stop(). If the cluster does not answer
           within three seconds, the learner logs a warning, and the next worker repeats the uncommitted entries.
         - The learner stops if the receiver stops, and fails if an error ends the worker.
         - The receiver may stop the learner. Any actor that the receiver waits for must use `stop(block=False)`.
         - A call's time in the receiver's inbox counts towards `time_limit`. So with that option, `max_calls` defaults
-          to `concurrency`, and no further call queues up behind one that hangs.
+          to `concurrency`, and no further call queues up behind one that hangs. If the calls stay blocked for another
+          time limit, and for at least ten seconds, the learner reports the warning `worker_stuck`.
 
         Raises TypeError or RejectedError for a wrong argument, and ActorDeadError if the learner has stopped.
         """

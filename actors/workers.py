@@ -7,7 +7,6 @@ running call that uses it can finish.
 import inspect
 import logging
 import threading
-import time
 import traceback
 from collections.abc import Callable
 from datetime import timedelta
@@ -19,22 +18,12 @@ import pykka
 from redpaxos.actors import failures
 from redpaxos.actors.runtime import Runtime
 from redpaxos.client import thread_of
-from redpaxos.consumers import Consumer
-from redpaxos.consumers.handlers import ActorAnswer, blocking_call
+from redpaxos.consumers.actor_worker import ActorWorker, await_commits
+from redpaxos.consumers.handlers import CHECK_SECONDS
 from redpaxos.consumers.job import Options
-from redpaxos.consumers.threads import drive
-from redpaxos.consumers.worker import Worker
-from redpaxos.errors import NotDoneError, OtherClusterError, OutcomeUnknownError
 from redpaxos.support.threads import start_thread
 
 _log = logging.getLogger("redpaxos")
-
-# How often to check whether a receiver has stopped, and the pause between two attempts to join.
-_CHECK_SECONDS = 0.2
-# After the last call, a stopping learner waits at least this long for its commits. A failover takes less time.
-_COMMIT_SECONDS = 3.0
-# How often a stopping learner reports that a call is still running.
-_REPORT_SECONDS = 10.0
 
 
 class ConsumeOptions(TypedDict, total=False):
@@ -51,63 +40,6 @@ class ConsumeOptions(TypedDict, total=False):
     fail_fast: bool
 
 
-class ActorWorker:
-    """A worker of a named consumer, on its own thread, whose handler asks an actor."""
-
-    def __init__(
-        self, consumer: Consumer, receiver: pykka.ActorRef[Any], options: Options, fail: Callable[[Exception], None]
-    ) -> None:
-        self.consumer = consumer
-        self.receiver = receiver
-        self._options = options
-        self._fail = fail
-        self._stopping = threading.Event()
-        self._worker: Worker | None = None
-        self.thread = start_thread("redpaxos-worker", self._run)
-
-    @property
-    def is_calling(self) -> bool:
-        """Whether the worker waits for the receiver."""
-        return self._worker is not None and self._worker.is_calling
-
-    def stop(self) -> None:
-        """Start no further call. This does not block."""
-        self._stopping.set()
-        self.consumer.stop()
-
-    def _run(self) -> None:
-        try:
-            self._join_and_work()
-        except BaseException as error:
-            if self.receiver.is_alive() and not self._stopping.is_set():
-                error.add_note(f"This has ended the worker of consumer {self.consumer.name!r}.")
-                self._fail(error if isinstance(error, Exception) else RuntimeError(repr(error)))
-
-    def _join_and_work(self) -> None:
-        """Retry until the cluster answers. A worker that has joined outlasts an outage by itself."""
-        handle = blocking_call(self._ask, is_batch=bool(self._options.batch))
-        has_warned = False
-        while not self._stopping.is_set():
-            self._worker = self.consumer._worker(self._options)  # noqa: SLF001 - run() would log each attempt.
-            try:
-                drive(self._worker, handle)
-            except (NotDoneError, OutcomeUnknownError) as error:
-                self._worker.raise_failure()  # With `fail_fast`, the error may be the receiver's.
-                if isinstance(error, OtherClusterError):
-                    raise
-                if not self._stopping.wait(_CHECK_SECONDS) and not has_warned:
-                    _log.warning("consumer %s is waiting for the cluster: %s", self.consumer.name, str(error))
-                has_warned = True
-
-    def _ask(self, message: object) -> object:
-        try:
-            return ActorAnswer(self.receiver, self.receiver.ask(message, block=False)).get()
-        except Exception as error:
-            if not isinstance(error, pykka.ActorDeadError):
-                failures.notify(failures.Failure(self.receiver, error, is_fatal=False))
-            raise
-
-
 class Workers:
     """The workers of one learner. The learner ends with any of them, and they all end before its node."""
 
@@ -118,6 +50,8 @@ class Workers:
         self.orphans: list[ActorWorker] = []
         # A process that has time to stop sets this monotonic time, to wait longer for the commits.
         self.commit_deadline = 0.0
+        # Until the learner's on_start() has returned, it may add workers.
+        self.has_learner_started = False
         self._runtime = runtime
         self._stop_learner = stop_learner
         self._fail_learner = fail_learner
@@ -135,7 +69,8 @@ class Workers:
             if self._stopping.is_set():
                 raise pykka.ActorDeadError(runtime.explain_failure() or f"learner {runtime.name} has stopped")
             consumer = runtime.leader_client().consumer(name, ttl=ttl)
-            self._workers.append(ActorWorker(consumer, receiver, options, self._fail_learner))
+            on_call = partial(_report_failure, receiver)
+            self._workers.append(ActorWorker(consumer, [receiver], options, self._fail_learner, on_call=on_call))
             if self._supervisor is None:
                 self._after_leaving = []
                 close_client = thread_of(runtime.leader_client()).close_soon
@@ -165,12 +100,29 @@ class Workers:
         frames = traceback.walk_stack(inspect.currentframe()) if urns else ()
         return any(actor.actor_urn in urns for frame, _ in frames if (actor := failures.actor_of(frame)) is not None)
 
+    def report(self, has_leader: bool) -> dict[str, Any]:
+        """Return the status fields for workers that are starting or stuck. This does not block."""
+        stuck = sorted({each.consumer.name for each in self._workers if each.stuck})
+        fields = {"starting": self._why_starting(has_leader), "stuck_consumers": stuck}
+        return {key: value for key, value in fields.items() if value}
+
+    def _why_starting(self, has_leader: bool) -> str:
+        if not self.has_learner_started:
+            return "its on_start() has not returned"
+        for each in self._workers:
+            if not each.has_started:
+                return f"the receiver of consumer {each.consumer.name} has not started"
+            # Readiness needs no leader, because a deployment may start the proposers only after this learner.
+            if has_leader and not each.is_ready:
+                return f"its worker has not joined consumer {each.consumer.name}"
+        return ""
+
     def _find_orphans(self) -> list[ActorWorker]:
         return [each for each in self._workers if not each.receiver.is_alive()]
 
     def _supervise(self, close_client: Callable[[], object]) -> None:
         self._watch_receivers()
-        self._await_commits()
+        await_commits(self._workers, f"learner {self._runtime.name}", lambda: self.commit_deadline)
         close_client()  # This ends a worker that still waits for the cluster.
         for worker in self._workers:
             worker.thread.join()
@@ -182,7 +134,7 @@ class Workers:
     def _watch_receivers(self) -> None:
         """Return once the workers stop. This polls, because Pykka calls no hook after a failed on_start()."""
         orphan = None
-        while not self._stopping.wait(_CHECK_SECONDS):
+        while not self._stopping.wait(CHECK_SECONDS):
             if orphan is not None:  # It was found a round ago. By now, a stop_all() would have reached the learner.
                 line = "learner %s stops, because %s, the receiver of consumer %s, has stopped"
                 _log.warning(
@@ -192,16 +144,8 @@ class Workers:
                 self._stop_learner()
             orphan = next(iter(self._find_orphans()), None)
 
-    def _await_commits(self) -> None:
-        """Wait for the running calls without a limit, and then for the cluster with one."""
-        called_at = time.monotonic()
-        reported_at = called_at
-        while running := [each for each in self._workers if each.thread.is_alive()]:
-            if busy := [each.receiver for each in running if each.is_calling]:
-                called_at = time.monotonic()
-                if called_at >= reported_at + _REPORT_SECONDS:
-                    reported_at = called_at
-                    _log.warning("learner %s cannot stop until %s has handled its entry", self._runtime.name, busy[0])
-            elif time.monotonic() > max(called_at + _COMMIT_SECONDS, self.commit_deadline):
-                return
-            running[0].thread.join(_CHECK_SECONDS)
+
+def _report_failure(receiver: pykka.ActorRef[Any], seconds: float, error: BaseException | None) -> None:
+    """Show a failed call to the pytest plugin, which learns of a dead actor from Pykka."""
+    if error is not None and not isinstance(error, pykka.ActorDeadError):
+        failures.notify(failures.Failure(receiver, error, is_fatal=False))

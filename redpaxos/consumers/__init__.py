@@ -6,6 +6,10 @@ job         checks the arguments of run()
 pitfalls    warns about runs that probably do not do what was intended
 handlers    checks a handler, and waits for its outcome
 threads     runs a worker whose calls block; redpaxos/asyncio/consumer.py runs one with tasks
+pool        the threads for those calls
+actor_worker  runs a worker for actors on a thread of its own
+hand_off    passes calls to actors, without a thread switch for each
+receivers   waits for an actor's start, and checks that it can handle entries
 worker      one run: joins, outlasts outages, joins again, and leaves
 membership  a worker's time with one claim: decides when to call, fetch and commit
 scheduler   starts calls within the limits, and applies their outcomes
@@ -28,7 +32,8 @@ handle. A parked or resumed stream is a *straggler*, which has its own position 
 A worker's *share* is its shards with their stragglers.
 
 A *backlog* holds one stream's unhandled entries that the feed has passed, and is stored as a resumed straggler. A
-*probe* is a call for a parked entry. A call is *abandoned* if it exceeds its time limit and cannot be interrupted.
+*probe* is a call for a parked entry. A call is *abandoned* if it exceeds its time limit and cannot be interrupted. A
+worker is *stuck* if abandoned calls fill `max_calls`, and each is overdue. A *receiver* is an actor that gets calls.
 
 The *record* holds all owners and positions (paxos/machines/kv/consumers.py). It is rewritten when a share changes, or
 when many entries have passed a backlog. In between, each worker commits to a *progress* key of its own, so that workers

@@ -1,12 +1,18 @@
 """Track abandoned calls until they end. With `retry_parked`, a late success resumes the call's streams."""
 
 from collections.abc import Collection
+from time import monotonic
 
 from redpaxos.consumers.calls import Call, EndedCalls
 from redpaxos.consumers.failures import ABANDONED, log, log_failure, place_of
 from redpaxos.consumers.job import Options
 from redpaxos.paxos.machines.kv.consumers import Record, Straggler
 from redpaxos.paxos.values import Entry
+from redpaxos.support.stacks import describe_stack
+from redpaxos.support.text import printable
+
+# An abandoned call is overdue after another time limit, but no sooner than this.
+_OVERDUE_SECONDS = 10.0
 
 
 class NoFreeCallError(Exception):
@@ -23,11 +29,32 @@ class AbandonedCalls:
         self.successes: dict[tuple[str, int], int] = {}
         self._name = name
         self._options = options
+        self._was_stuck = False
 
     @property
     def fill_limit(self) -> bool:
         """Whether these calls alone fill `max_calls`."""
         return 0 < self._options.max_calls <= sum(not call.has_ended for call in self.running)
+
+    def stuck_calls(self) -> list[Call]:
+        """Return the overdue calls if they fill `max_calls`, and otherwise none. Any thread may call this."""
+        limit_seconds = self._options.limit_seconds
+        latest_start = monotonic() - limit_seconds - max(limit_seconds, _OVERDUE_SECONDS)
+        overdue = [call for call in self.running.copy() if call.started_at <= latest_start and not call.has_ended]
+        return overdue if 0 < self._options.max_calls <= len(overdue) else []
+
+    def log_if_stuck(self, actor_class: type) -> None:
+        """Log where each call is blocked if the worker has become stuck, and log when that has ended."""
+        calls = self.stuck_calls()
+        if self._was_stuck and not calls:
+            log.info("consumer %s: a worker is no longer stuck", self._name, extra={"event": "warning_ended"})
+        for call in () if self._was_stuck else calls:
+            line = (
+                "consumer %s: a worker is stuck until a call returns or it restarts: the call for %s is blocked in %s"
+            )
+            stack = printable(describe_stack(call.thread_id, actor_class))
+            log.warning(line, self._name, place_of(call.entries[0]), stack, extra={"event": "worker_stuck"})
+        self._was_stuck = bool(calls)
 
     def add(self, call: Call) -> None:
         """Note that a call has exceeded its time limit."""

@@ -27,7 +27,13 @@ class Call(Struct, eq=False):
     is_fatal: bool = False
     has_ended: bool = False
     is_abandoned: bool = False
+    thread_id: int = 0  # The thread on which the call blocks, if that is known.
     _verdicts: list[bool] = []  # Whether the call is made. The first verdict counts, because append() is atomic.
+
+    @property
+    def is_withdrawn(self) -> bool:
+        """Whether the call will never begin."""
+        return self._verdicts[:1] == [False]
 
     def begin(self) -> bool:
         """Return whether another thread or task may make the call. If so, the worker waits for end()."""

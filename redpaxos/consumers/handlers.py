@@ -2,9 +2,10 @@
 
 import inspect
 from asyncio import CancelledError
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from functools import partial
+from types import AsyncGeneratorType, GeneratorType
 from typing import Any, cast
 
 import pykka
@@ -16,8 +17,9 @@ from redpaxos.rpc.commands import to_decision
 
 _NEEDS_ASYNCIO = "the handler must be awaited: use redpaxos.asyncio"
 _IS_GENERATOR = "the handler is a generator, so calling it would not run its code"
-# How often a call checks whether its actor has stopped.
-_CHECK_SECONDS = 0.2
+_UNFINISHED = (pykka.Future, Future, GeneratorType, AsyncGeneratorType, Awaitable)
+CHECK_SECONDS = 0.2
+"""How often a worker checks whether an actor has stopped."""
 
 
 class UnusableHandlerError(RejectedError):
@@ -53,7 +55,7 @@ class ActorAnswer:
         while True:
             was_alive = self._actor.is_alive()
             try:
-                return self._future.get(timeout=_CHECK_SECONDS)
+                return self._future.get(timeout=CHECK_SECONDS)
             except pykka.Timeout as timeout:
                 if timeout is last_timeout:  # The future holds this exception, so the actor itself has raised it.
                     raise
@@ -83,6 +85,21 @@ def waiter_of(result: object) -> Callable[[], object] | None:
     return None
 
 
+def is_final(result: object) -> bool:
+    """Return whether await_result() would have nothing to wait for, and nothing to reject."""
+    return not isinstance(result, _UNFINISHED)
+
+
+def await_result(result: object) -> None:
+    """Block until the work is done that a handler's result stands for."""
+    while (wait := waiter_of(result)) is not None:
+        result = wait()
+    if inspect.iscoroutine(result):
+        result.close()
+    if inspect.isawaitable(result):
+        raise UnusableHandlerError(_NEEDS_ASYNCIO)
+
+
 def to_batch(entries: list[Entry]) -> list[Decision]:
     """Return the argument of a handler of batches."""
     return [to_decision(entry, mine=False) for entry in entries]
@@ -97,13 +114,7 @@ def blocking_call(handler: Callable[[Any], object], *, is_batch: bool) -> Callab
 
     def call(entries: list[Entry]) -> None:
         result = handler(to_batch(entries) if is_batch else to_decision(entries[0], mine=False))
-        if result is None:
-            return
-        while (wait := waiter_of(result)) is not None:
-            result = wait()
-        if inspect.iscoroutine(result):
-            result.close()
-        if inspect.isawaitable(result):
-            raise UnusableHandlerError(_NEEDS_ASYNCIO)
+        if result is not None:
+            await_result(result)
 
     return call

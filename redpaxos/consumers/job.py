@@ -45,6 +45,11 @@ class Options(NamedTuple):
     abandons: bool  # Whether the worker enforces the time limit, because nothing can interrupt its calls.
 
     @property
+    def needs_threads(self) -> bool:
+        """Whether the worker's own thread cannot call a blocking function."""
+        return self.concurrency > 1 or self.abandons
+
+    @property
     def is_serial(self) -> bool:
         """Whether the handler has only one entry at a time."""
         return self.concurrency <= 1 and self.batch <= 1
@@ -122,4 +127,6 @@ class Job(NamedTuple):
     def new_reader(self) -> SelectionReader:
         """Return a reader of the log, which only one thread may use at a time."""
         thread = self.keys.thread
-        return SelectionReader(thread, self.log_reader, node="", needs_quorum=True, timeout=self.request_seconds)
+        return SelectionReader(
+            thread, self.log_reader, node="", needs_quorum=True, timeout=self.request_seconds, asks_leader=True
+        )

@@ -35,13 +35,22 @@ class SelectionReader:
     """One read of a selection. The options are those of Client.log(), and `limit` is None for no limit."""
 
     def __init__(
-        self, thread: ClientThread, log_reader: LogReader, *, node: str, needs_quorum: bool, timeout: float
+        self,
+        thread: ClientThread,
+        log_reader: LogReader,
+        *,
+        node: str,
+        needs_quorum: bool,
+        timeout: float,
+        asks_leader: bool = False,
     ) -> None:
+        """`asks_leader` prefers the leader, which has each entry one hop before the other nodes."""
         check_type("node", node or "", str)
         self._thread = thread
         self._reads = thread.engine.reads
         self._log_reader = log_reader
         self._node = node
+        self._asks_leader = asks_leader
         self._needs_quorum = needs_quorum
         self._timeout = timeout
         self._end_revision = 0  # The highest end of the log in any page so far.
@@ -196,11 +205,16 @@ class SelectionReader:
 
     def _any_page(self, selection: Selection, seconds: float) -> tuple[str, SelectedPage]:
         request = ReadSelection(secrets.randbits(60), selection)
-        return self._thread.run(lambda: self._reads.read_page(LOG, request, SelectedPage, self._node, seconds))
+        return self._thread.run(
+            lambda: self._reads.read_page(
+                LOG, request, SelectedPage, self._node, seconds, asks_leader=self._asks_leader
+            )
+        )
 
     def _await_page(self, selection: Selection, idle_seconds: float = math.inf) -> SelectedPage:
         """Wait for a new entry of the selection, and return the next page, which may be empty."""
-        if self._source:
+        has_new_leader = self._asks_leader and self._reads.leader_for_pages() not in ("", self._source)
+        if self._source and not has_new_leader:
             page, passed_revision = self._long_poll(selection, idle_seconds)
             if isinstance(page, SelectedPage):
                 return self._noted(page)

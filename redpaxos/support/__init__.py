@@ -5,6 +5,7 @@ extras        gives a released struct further attributes, without changing its f
 former_paths  keeps the former names of modules importable
 schemes       tells the URLs of Redis from those of other brokers
 signatures    inspects a user's function without failing on its annotations
+stacks        says where a thread is blocked
 text          decodes, parses and safely displays user-provided text
 threads       creates the library's threads, none of which keeps running in a forked child
 """

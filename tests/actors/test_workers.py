@@ -129,7 +129,7 @@ def test_a_receiver_may_stop_its_learner(proposer, learner):
 
 
 def test_a_learner_stops_without_its_cluster(network, proposer, learner, monkeypatch, caplog):
-    monkeypatch.setattr("redpaxos.actors.workers._COMMIT_SECONDS", 0.01)
+    monkeypatch.setattr("redpaxos.consumers.actor_worker._COMMIT_SECONDS", 0.01)
     got = SimpleQueue()
     learner.consume("books", Calls.start(lambda entry: got.put(network.cut_off(learner))), ttl=3600)
     proposer.append("tea")
@@ -215,7 +215,7 @@ def test_no_call_queues_up_behind_a_hung_one(proposer, learner, caplog):
 
 
 def test_a_stopping_learner_reports_the_receiver_that_it_waits_for(proposer, learner, caplog, monkeypatch):
-    monkeypatch.setattr("redpaxos.actors.workers._REPORT_SECONDS", 0)
+    monkeypatch.setattr("redpaxos.consumers.actor_worker._REPORT_SECONDS", 0)
     may_end = threading.Event()
     learner.consume("books", Calls.start(lambda _: (learner.stop(block=False), may_end.wait(SECONDS))))
     proposer.append("tea")

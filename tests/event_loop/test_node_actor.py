@@ -14,6 +14,7 @@ from redpaxos.support.threads import OWN_FLAG
 
 ROOT = Path(__file__).resolve().parents[2]
 ACTOR = ROOT / "redpaxos/event_loop/node_actor.py"
+CALLERS = [ROOT / f"redpaxos/consumers/{name}.py" for name in ("handlers", "receivers", "hand_off", "actor_worker")]
 TEXTBOOK = ROOT / "actors"
 DEADLINE_SECONDS = 30
 
@@ -114,12 +115,10 @@ def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
             "_start_actor_loop",
         },
         "compatibility.py": {"_ActorStop", "_handle_receive", "_start_actor_loop", "_stop"},
-        # This is the function of `sys`, which Pykka calls too.
-        "watchdog.py": {"_current_frames"},
     }
     private = {name for file in Path(pykka.__file__).parent.glob("*.py") for name in private_names(file.read_text())}
     assert private & private_names("from pykka._envelope import Envelope")
-    for file in (ACTOR, *TEXTBOOK.glob("*.py")):
+    for file in (ACTOR, *TEXTBOOK.glob("*.py"), *CALLERS):
         assert private & private_names(file.read_text()) == listed.get(file.name, set()), file
 
 
@@ -127,11 +126,11 @@ def test_only_the_actors_their_command_and_the_handlers_of_consumers_import_pykk
     folders = ("redpaxos", "actors", "paxos", "transport")
     sources = {file.resolve(): file.read_text() for folder in folders for file in (ROOT / folder).rglob("*.py")}
     importers = [file for file, source in sources.items() if "import pykka" in source or "from pykka" in source]
-    handlers = ROOT / "redpaxos/consumers/handlers.py"
     expected = {
         ACTOR,
-        handlers,
-        ROOT / "redpaxos/cli/actor_process/stopping.py",
+        *CALLERS,
         ROOT / "redpaxos/cli/demo/application.py",
     }
-    assert {file for file in importers if file.parent != TEXTBOOK} == expected
+    assert {
+        file for file in importers if file.parent not in (TEXTBOOK, ROOT / "redpaxos/cli/actor_process")
+    } == expected

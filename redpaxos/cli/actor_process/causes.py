@@ -6,7 +6,7 @@ from traceback import format_exception_only
 from types import TracebackType
 
 from redpaxos.actors.failures import Failure
-from redpaxos.actors.workers import ActorWorker
+from redpaxos.consumers.actor_worker import ActorWorker
 
 _log = logging.getLogger("redpaxos")
 

@@ -1,0 +1,131 @@
+"""Run a worker for actors on a thread of its own, for Learner.consume() and `consumer run --handler`."""
+
+import logging
+import threading
+import time
+from collections.abc import Callable, Sequence
+from typing import Any
+
+import pykka
+
+from redpaxos.consumers.consumer import Consumer
+from redpaxos.consumers.hand_off import HandOff, OnCall
+from redpaxos.consumers.handlers import CHECK_SECONDS
+from redpaxos.consumers.job import Options
+from redpaxos.consumers.receivers import Receiver
+from redpaxos.consumers.threads import drive_with
+from redpaxos.consumers.worker import Worker
+from redpaxos.errors import NotDoneError, OtherClusterError, OutcomeUnknownError
+from redpaxos.support.threads import start_thread
+
+_log = logging.getLogger("redpaxos")
+
+# After the last call, a stopping worker gets at least this long for its commit. A failover takes less time.
+_COMMIT_SECONDS = 3.0
+# How often a stop reports that a call is still running.
+_REPORT_SECONDS = 10.0
+
+
+class ActorWorker:
+    """A worker that waits indefinitely for its receivers to start, and for its cluster. Any thread may use it.
+
+    `fail` gets the error that ends the worker, unless the worker or a receiver was stopped. `on_ready` runs on the
+    worker's thread once it has joined, before its first call.
+    """
+
+    def __init__(
+        self,
+        consumer: Consumer,
+        receivers: Sequence[pykka.ActorRef[Any]],
+        options: Options,
+        fail: Callable[[Exception], None],
+        *,
+        on_call: OnCall | None = None,
+        on_ready: Callable[[], object] = lambda: None,
+    ) -> None:
+        self.consumer = consumer
+        self._receivers = [Receiver(each) for each in receivers]
+        self._options = options
+        self._fail = fail
+        self._on_call = on_call
+        self._on_ready = on_ready
+        self._stopping = threading.Event()
+        self._worker: Worker | None = None
+        self.thread = start_thread("redpaxos-worker", self._run)
+
+    @property
+    def receiver(self) -> pykka.ActorRef[Any]:
+        """The receiver to name in a message: one that has stopped, or else one that is busy."""
+        return min(self._receivers, key=lambda each: (each.actor.is_alive(), each.is_idle)).actor
+
+    @property
+    def has_started(self) -> bool:
+        """Whether every receiver's on_start() has returned."""
+        return all(each.has_started for each in self._receivers)
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the worker has joined its consumer. A later outage does not change that."""
+        return self._worker is not None and self._worker.has_joined
+
+    @property
+    def is_calling(self) -> bool:
+        """Whether the worker waits for a receiver."""
+        return self._worker is not None and self._worker.is_calling
+
+    @property
+    def stuck(self) -> str:
+        """A sentence that says that the worker is stuck, or "" if it is not."""
+        if self._worker is None or not self._worker.is_stuck:
+            return ""
+        return f"the worker of consumer {self.consumer.name} is stuck: all its calls are far beyond their time limit"
+
+    def stop(self) -> None:
+        """Start no further call. This does not block."""
+        self._stopping.set()
+        self.consumer.stop()
+
+    def _run(self) -> None:
+        try:
+            self._join_and_work()
+        except BaseException as error:
+            if self.receiver.is_alive() and not self._stopping.is_set():
+                error.add_note(f"This has ended the worker of consumer {self.consumer.name!r}.")
+                self._fail(error if isinstance(error, Exception) else RuntimeError(repr(error)))
+
+    def _join_and_work(self) -> None:
+        """Retry until the cluster answers. A worker that has joined outlasts an outage by itself."""
+        has_warned = False
+        while not self._stopping.is_set():
+            # run() would log each attempt.
+            self._worker = self.consumer._worker(self._options, receivers=self._receivers)  # noqa: SLF001
+            self._worker.on_joined = self._on_ready
+            try:
+                drive_with(self._worker, HandOff(self._worker, self._on_call))
+            except (NotDoneError, OutcomeUnknownError) as error:
+                self._worker.raise_failure()  # With `fail_fast`, the error may be the receiver's.
+                if isinstance(error, OtherClusterError):
+                    raise
+                if not self._stopping.wait(CHECK_SECONDS) and not has_warned:
+                    _log.warning("consumer %s is waiting for the cluster: %s", self.consumer.name, str(error))
+                has_warned = True
+            else:
+                return
+
+
+def await_commits(workers: Sequence[ActorWorker], who: str, deadline: Callable[[], float]) -> None:
+    """After stop(), wait for the running calls without a limit, and then for the cluster with one.
+
+    `deadline` returns a monotonic time that may extend that limit.
+    """
+    called_at = time.monotonic()
+    reported_at = called_at
+    while running := [each for each in workers if each.thread.is_alive()]:
+        if busy := [each.receiver for each in running if each.is_calling]:
+            called_at = time.monotonic()
+            if called_at >= reported_at + _REPORT_SECONDS:
+                reported_at = called_at
+                _log.warning("%s cannot stop until %s has handled its entry", who, busy[0])
+        elif time.monotonic() > max(called_at + _COMMIT_SECONDS, deadline()):
+            return
+        running[0].thread.join(CHECK_SECONDS)

@@ -1,0 +1,226 @@
+"""Pass a worker's calls to actors, without a thread switch for each call.
+
+The worker's thread starts as many calls as it may. It then *lends* its scheduler, and sleeps. The thread that completes
+a call records the outcome, and puts the next entry into the actor's inbox, behind whatever has arrived there.
+
+- The loan is the iterator of Worker.calls(), which makes all checks between two calls. It advances only under the lock.
+- The loan ends with that iterator, at a failure, at a time limit, and otherwise after 0.2 seconds. So the worker
+  commits and rebalances during a long call. A call that ends without a loan only reports its outcome.
+- An actor's thread never waits. A thread of the pool waits for a returned future.
+"""
+
+import logging
+import sys
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from contextvars import copy_context
+from functools import partial
+from time import monotonic
+from typing import Any, TypeAlias
+
+import pykka
+from msgspec import Struct
+
+from redpaxos.consumers.calls import Call
+from redpaxos.consumers.handlers import CHECK_SECONDS, ActorAnswer, await_result, is_fatal, is_final, to_batch
+from redpaxos.consumers.pool import Pool
+from redpaxos.consumers.receivers import LOOKUP, Receiver
+from redpaxos.consumers.worker import Worker
+from redpaxos.rpc import spans
+from redpaxos.rpc.commands import to_decision
+from redpaxos.rpc.futures import Bell
+from redpaxos.support.threads import start_thread
+
+_LOAN_SECONDS = 0.2
+
+OnCall: TypeAlias = Callable[[float, BaseException | None], None]
+"""Gets the duration of a call in seconds, and its error. It runs on any thread, and must not block or raise."""
+
+
+class HandOff:
+    """Makes the calls of one worker. A single receiver queues them, and several get one call each."""
+
+    def __init__(self, worker: Worker, on_call: OnCall | None = None) -> None:
+        self._worker = worker
+        self._receivers: Sequence[Receiver] = worker.receivers
+        self._pool = Pool(worker.options.concurrency or 1)
+        self._on_call = on_call
+        self._is_batch = bool(worker.options.batch)
+        self._context = copy_context()  # For the spans.
+        self._lock = threading.Lock()  # For the loan, and for the scheduler during a loan.
+        self._loan: Iterator[Call] | None = None
+        self._loan_ended = Bell()
+        self._loan_error: Exception | None = None
+        # The thread that removes a delivery from here decides its outcome.
+        self._unanswered: dict[_Delivery, bool] = {}
+        self._closed = Bell()
+        logging.getLogger("pykka").addFilter(_is_unreported)
+        self._watcher = start_thread("redpaxos-receivers", self._watch_receivers)
+
+    # ---- the worker's thread -----------------------------------------------------------------------------------------
+
+    def start(self, calls: Iterator[Call]) -> None:
+        """Start these calls. If that leaves the worker nothing to do, lend the scheduler for a while."""
+        with self._lock:
+            if not self._advance(calls, self._receivers[0]):
+                return
+            seconds = min(_LOAN_SECONDS, self._worker.scheduler.wake_time - monotonic())
+            self._loan_ended = Bell()
+            self._loan = calls
+        self._loan_ended.sleep(seconds)
+        self._end_loan()
+        if self._loan_error is not None:
+            raise self._loan_error
+
+    def interrupt(self, error: BaseException) -> None:
+        """Take the scheduler back. Ctrl-C does not await a call that a plain function would make on this thread."""
+        self._end_loan()
+        if not isinstance(error, Exception) and not self._worker.options.needs_threads:
+            call = self._receivers[0].last_call
+            with self._lock:
+                if call is not None and not call.has_ended:
+                    call.end(error, is_fatal=True)
+
+    def close(self) -> None:
+        """End the threads, once the worker awaits no call."""
+        self._closed.ring()
+        self._pool.close()
+        self._watcher.join()
+
+    # ---- the thread that has the scheduler ---------------------------------------------------------------------------
+
+    def _advance(self, calls: Iterator[Call], preferred: Receiver) -> bool:
+        """Start calls until the next must wait for a running one. Return False if the iterator ends first."""
+        scheduler = self._worker.scheduler
+        for call in calls:
+            self._send(call, preferred if preferred.is_idle else self._idle_receiver())
+            if scheduler.is_full:
+                return True
+        return False
+
+    def _idle_receiver(self) -> Receiver:
+        return next((each for each in self._receivers if each.is_idle), self._receivers[0])
+
+    def _send(self, call: Call, receiver: Receiver) -> None:
+        receiver.last_call = call
+        call.thread_id = receiver.thread_id
+        delivery = _Delivery(self, call, receiver)
+        if receiver.is_plain and receiver.actor.is_alive():
+            self._unanswered[delivery] = True
+            receiver.actor.actor_inbox.put(delivery)  # type: ignore[arg-type]
+        else:
+            self._pool.submit(call, partial(self._ask, delivery))
+
+    # ---- the threads that make the calls -----------------------------------------------------------------------------
+
+    def open(self, delivery: "_Delivery") -> object:
+        """Return the message of a delivery that its actor has taken. A call that was withdrawn does not begin."""
+        if delivery.receiver.actor.is_alive() and delivery.call.begin():
+            return self._begin(delivery, self._context.copy().run)
+        return LOOKUP
+
+    def answer(self, delivery: "_Delivery", result: object, error: BaseException | None) -> None:
+        """Take the outcome of on_receive(), unless the delivery has one already."""
+        is_done = result is None or is_final(result)  # If a lazy object raises here, Pykka answers with that error.
+        if not self._unanswered.pop(delivery, False) or not delivery.call.begin():
+            return
+        if is_done:
+            self._end(delivery, error)
+            return
+        try:
+            self._pool.submit(delivery.call, partial(self._await, delivery, result))
+        except RuntimeError as failure:  # No thread can start. The work may be running, so it must not be retried.
+            delivery.call.end(failure, is_fatal=True)
+
+    def _begin(self, delivery: "_Delivery", run_in_context: Callable[..., Any]) -> object:
+        """Start the span of a call, and return its message."""
+        entries = delivery.call.entries
+        if (observer := spans.observer) is not None and delivery.end_span is None:
+            scope = run_in_context(observer.process, self._worker.cluster, self._worker.consumer, entries)
+            run_in_context(scope.__enter__)
+            delivery.end_span = partial(run_in_context, scope.__exit__)
+        return to_batch(entries) if self._is_batch else to_decision(entries[0], mine=False)
+
+    def _ask(self, delivery: "_Delivery", call: Call) -> None:
+        actor = delivery.receiver.actor
+        call.thread_id = delivery.receiver.thread_id
+        run_in_context = self._context.copy().run
+        try:
+            future = run_in_context(actor.ask, self._begin(delivery, run_in_context), block=False)
+            result = ActorAnswer(actor, future).get()
+        except BaseException as error:
+            self._end(delivery, error)
+        else:
+            self._await(delivery, result, call)
+
+    def _await(self, delivery: "_Delivery", result: object, call: Call) -> None:
+        call.thread_id = threading.get_ident()
+        try:
+            await_result(result)
+        except BaseException as error:
+            self._end(delivery, error)
+        else:
+            self._end(delivery, None)
+
+    def _end(self, delivery: "_Delivery", error: BaseException | None) -> None:
+        """Report the outcome of a call. After a success during a loan, start the next calls."""
+        call = delivery.call
+        if delivery.end_span is not None:
+            delivery.end_span(None if error is None else type(error), error, None)
+        if self._on_call is not None:
+            self._on_call(monotonic() - call.started_at, error)
+        with self._lock:
+            if call.has_ended:  # It was interrupted.
+                return
+            call.end(error, error is not None and is_fatal(error))
+            try:
+                if self._loan is None or (error is None and self._advance(self._loan, delivery.receiver)):
+                    return
+            except Exception as failure:  # Pykka would mistake it for the actor's.
+                self._loan_error = failure
+            self._loan = None
+            self._loan_ended.ring()
+
+    def _end_loan(self) -> None:
+        with self._lock:
+            self._loan = None
+            self._loan_ended.ring()
+
+    def _watch_receivers(self) -> None:
+        """Fail the calls that Pykka never answers: one that raises SystemExit, or arrives as its actor stops."""
+        orphans: list[_Delivery] = []
+        while not self._closed.sleep(CHECK_SECONDS):
+            for each in orphans:  # These have had one more round for their answers.
+                error = pykka.ActorDeadError(f"{each.receiver.actor} stopped while handling the message")
+                self.answer(each, None, error)
+            orphans = [each for each in self._unanswered.copy() if not each.receiver.actor.is_alive()]
+
+
+class _Delivery(Struct, eq=False):
+    """One call in an actor's inbox. To Pykka, it is both the envelope of an ask() and its future."""
+
+    hand_off: HandOff
+    call: Call
+    receiver: Receiver
+    end_span: Callable[..., object] | None = None
+
+    @property
+    def message(self) -> object:
+        return self.hand_off.open(self)
+
+    @property
+    def reply_to(self) -> "_Delivery":
+        return self
+
+    def set(self, value: object = None) -> None:
+        self.hand_off.answer(self, value, None)
+
+    def set_exception(self, exc_info: Any = None) -> None:
+        pykka.ThreadingFuture().set_exception(exc_info)  # The pytest plugin observes failed assertions there.
+        self.hand_off.answer(self, None, (exc_info or sys.exc_info())[1])
+
+
+def _is_unreported(record: logging.LogRecord) -> bool:
+    """Return False for Pykka's traceback of a failed call, because the worker logs that failure itself."""
+    frames = record.exc_info[2] if record.exc_info and record.levelno == logging.INFO else None
+    return frames is None or _Delivery not in map(type, frames.tb_frame.f_locals.values())

@@ -1,0 +1,110 @@
+"""A worker's view of an actor that handles its entries: whether it has started, is idle, and can handle an entry."""
+
+import inspect
+import math
+import queue
+import threading
+from time import monotonic
+from types import FunctionType, MethodType
+from typing import Any, NamedTuple
+
+import pykka
+from pykka.messages import ProxyGetAttr
+
+from redpaxos.consumers.calls import Call
+from redpaxos.consumers.failures import log
+from redpaxos.consumers.handlers import CHECK_SECONDS, UnusableHandlerError
+from redpaxos.rpc.futures import Reply, wait_for
+from redpaxos.rpc.thread import ClientThread
+
+# A start that takes longer than this is logged.
+_START_SECONDS = 10.0
+
+LOOKUP = ProxyGetAttr(attr_path=("on_receive",))
+"""A message that Pykka answers itself, without calling the actor."""
+
+
+class Receiver:
+    """One actor of a worker."""
+
+    def __init__(self, actor: pykka.ActorRef[Any]) -> None:
+        self.actor = actor
+        self.actor_class: type = getattr(actor, "actor_class", object)
+        self.has_started = False
+        self.thread_id = 0
+        self.last_call: Call | None = None
+        # A mock has no inbox.
+        self._inbox: Any = getattr(actor, "actor_inbox", None) if issubclass(type(actor), pykka.ActorRef) else None
+        # Whether the actor's own thread may queue its entries. A custom ask() must run, and a custom inbox may block.
+        has_plain_inbox = type(self._inbox) is queue.Queue and not self._inbox.maxsize
+        self.is_plain = has_plain_inbox and _module_of(actor.ask).startswith("pykka.")
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether the worker's last call to this actor is over."""
+        call = self.last_call
+        return call is None or call.has_ended or call.is_withdrawn
+
+    def await_start(self, client: ClientThread, consumer: str) -> None:
+        """Wait until on_start() has returned, or the client is closed.
+
+        Raises ActorDeadError if the actor stops first, and UnusableHandlerError if it would drop its entries.
+        """
+        if self._inbox is not None and not self.has_started:
+            answer = _Answer()
+            self._inbox.put(_Envelope(LOOKUP, answer))
+            warn_at = monotonic() + _START_SECONDS
+            while self.actor.is_alive() and not wait_for(answer, CHECK_SECONDS):
+                client.pause(0)  # This raises once the client is closed.
+                if monotonic() >= warn_at:
+                    log.warning("consumer %s: a worker cannot join until %s has started", consumer, self.actor)
+                    warn_at = math.inf
+            if not self.actor.is_alive():
+                raise pykka.ActorDeadError(f"{self.actor} stopped before handling an entry")
+            self.thread_id, on_receive = answer.take()
+            if _drops_entries(self.actor_class, on_receive):
+                name = self.actor_class.__name__
+                raise UnusableHandlerError(f"{name} would drop every entry: give it a method on_receive(self, entry)")
+        self.has_started = True
+
+
+def receivers_of(handler: Any) -> list[Receiver]:
+    """Return the receiver if a handler is a running actor's ask(), and otherwise none."""
+    # A program's own ask() may be any function, so it stays on the caller's thread.
+    if not _module_of(handler).startswith(("pykka.", "redpaxos.actors.")) or handler.__name__ != "ask":
+        return []
+    return [Receiver(handler.__self__)] if handler.__self__.is_alive() else []
+
+
+class _Answer(Reply[tuple[int, object]]):
+    """The future of a lookup, which also notes the actor's thread."""
+
+    def set(self, value: object = None) -> None:
+        self.finish((threading.get_ident(), value))
+
+    def set_exception(self, exc_info: object = None) -> None:
+        self.set()
+
+
+class _Envelope(NamedTuple):
+    """The fields of the envelope that Pykka creates for ask()."""
+
+    message: object
+    reply_to: _Answer
+
+
+def _module_of(method: object) -> str:
+    """Return the module that has a method's code, or "". A wrapper or a mock may have copied `__module__`."""
+    function = method.__func__ if type(method) is MethodType else None
+    return str(function.__globals__.get("__name__")) if type(function) is FunctionType else ""
+
+
+def _drops_entries(kind: type, on_receive: object) -> bool:
+    """Return whether an actor has only an inherited on_receive() that logs an entry and returns."""
+    module = _module_of(on_receive)
+    if not module.startswith("pykka."):
+        return module == "redpaxos.actors.member"
+    # A class that replaces one of Pykka's private methods may dispatch its messages in another way.
+    methods = inspect.getmembers(pykka.ThreadingActor, inspect.isfunction)
+    private = [(name, method) for name, method in methods if name.startswith("_") and not name.endswith("__")]
+    return all(getattr(kind, name, None) is method for name, method in private)
