@@ -92,6 +92,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True):
     http: str | UnsetType = UNSET
     log_format: str | UnsetType = UNSET
     log_level: str | UnsetType = UNSET
+    stop_timeout: float | UnsetType = UNSET
     listen: str | UnsetType = UNSET
     users_file: str | UnsetType = UNSET
     tls_cert_file: str | UnsetType = UNSET

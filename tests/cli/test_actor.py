@@ -58,7 +58,20 @@ def test_it_has_every_option_and_variable_of_node_run():
     def options(group):
         return {(*each.opts, each.envvar) for each in cli.commands[group].commands["run"].params}
 
-    assert options("actor") ^ options("node") == {("kind", None), ("--stop-timeout", None)}
+    assert options("actor") ^ options("node") == {("kind", None), ("--stop-timeout", "REDPAXOS_STOP_TIMEOUT")}
+
+
+@pytest.mark.parametrize(
+    ("variable", "value"),
+    [("CONFIG", "slow.toml"), ("STOP_TIMEOUT", "2m"), ("ACTOR_RUN_STOP_TIMEOUT", "120")],
+)
+def test_the_stop_timeout_can_come_from_the_file_or_a_variable(tmp_path, monkeypatch, variable, value):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv(f"REDPAXOS_{variable}", value)
+    (tmp_path / "slow.toml").write_text('stop_timeout = "2m"')
+    words = ["acceptor", "a1", "--cluster", "demo", "--members", "a1"]
+    context = cli.commands["actor"].commands["run"].make_context("run", words, auto_envvar_prefix="REDPAXOS_ACTOR_RUN")
+    assert context.params["stop_timeout"] == 120
 
 
 def test_a_subscriber_gets_the_log_and_a_leader_hands_over_before_it_stops(run, tmp_path):

@@ -10,7 +10,7 @@ from redpaxos.cli import foreground
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.commands.node import gathered_options, node_options
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, Seconds, Text
+from redpaxos.cli.options import Cluster, Seconds, Text, env_option
 from redpaxos.cli.output import print_result
 from redpaxos.cli.output_thread import write_in_background
 from redpaxos.cli.repeated import CheckedCommand
@@ -40,11 +40,10 @@ def actor() -> None:
 @actor.command(cls=CheckedCommand)
 @click.argument("kind", callback=_class_path, shell_complete=click.Choice(_ROLES).shell_complete)
 @node_options(roles_help="Roles that KIND may have. The actor plays only the role of its KIND.")
-@click.option(
+@env_option(
     "--stop-timeout",
     type=Seconds(),
     default=5.0,
-    show_default=True,
     help="How long to wait at shutdown for the actors to finish their messages and hooks."
     " One actor delays the next by at most half of the remaining time.",
 )
