@@ -11,7 +11,10 @@ def main() -> None:
     if os.getpid() == 1:  # PID 1 in a container receives only the signals that it handles.
         signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))  # The shell's convention.
     try:
-        from redpaxos.cli import main as run
+        from redpaxos.support.imports import collector_paused
+
+        with collector_paused():
+            from redpaxos.cli import main as run
 
         run()
     except KeyboardInterrupt:

@@ -279,6 +279,16 @@ class _OptionalLogLevel(LogLevel):
             return ""
 
 
+def checked_code_path(path: str, expected: str, example: str) -> str:
+    """Return a parameter that has the form MODULE:NAME. The example is in the module `shop`."""
+    module, _, attribute = path.partition(":")
+    if not (module and attribute):
+        raise click.BadParameter(f"{path!r} is not {expected}, such as {example}")
+    if "/" in module or module.endswith(".py"):
+        raise click.BadParameter(f"{module!r} is a path; name the module instead, as in {example} for shop.py")
+    return path
+
+
 def quieten_transport() -> None:
     """Silence the transport's log: the command itself reports a lost connection, once."""
     import logging

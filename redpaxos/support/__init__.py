@@ -3,6 +3,8 @@
 durations     converts a timedelta to seconds
 extras        gives a released struct further attributes, without changing its fields
 former_paths  keeps the former names of modules importable
+imports       imports many modules without collecting garbage
+probes        a small HTTP server for probes and metrics
 schemes       tells the URLs of Redis from those of other brokers
 signatures    inspects a user's function without failing on its annotations
 stacks        says where a thread is blocked

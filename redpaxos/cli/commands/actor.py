@@ -1,7 +1,5 @@
 """`redpaxos actor run`: run one Pykka actor in the foreground. `redpaxos actor retire`: forget one that is gone."""
 
-import io
-import sys
 from typing import Any
 
 import click
@@ -10,10 +8,10 @@ from redpaxos.cli import foreground
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.commands.node import gathered_options, node_options
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, Seconds, Text, env_option
+from redpaxos.cli.options import Cluster, Seconds, Text, checked_code_path, env_option
 from redpaxos.cli.output import print_result
-from redpaxos.cli.output_thread import write_in_background
 from redpaxos.cli.repeated import CheckedCommand
+from redpaxos.support.imports import collector_paused
 
 _ROLES = ("acceptor", "proposer", "learner")
 
@@ -24,12 +22,7 @@ def _class_path(context: click.Context, parameter: click.Parameter, kind: str) -
         return kind
     if kind in _ROLES:
         return f"redpaxos.actors:{kind.title()}"
-    module, _, attribute = kind.partition(":")
-    if not (module and attribute):
-        raise click.BadParameter(f"{kind!r} is not {', '.join(_ROLES)} or MODULE:CLASS, such as shop:Orders")
-    if "/" in module or module.endswith(".py"):
-        raise click.BadParameter(f"{module!r} is a path; name the module instead, as in shop:Orders for shop.py")
-    return kind
+    return checked_code_path(kind, f"{', '.join(_ROLES)} or MODULE:CLASS", "shop:Orders")
 
 
 @click.group()
@@ -82,13 +75,13 @@ def run(
     Its subscriptions begin only then, so do not wait for them in the constructor. A call that needs an answer, such as
     `append()` or `report()`, opens the directory earlier.
     """
-    from redpaxos.cli.actor_process.process import ActorProcess
+    with collector_paused():
+        from redpaxos.cli.actor_process.process import ActorProcess
 
-    # A background writer drops what a slow reader cannot take. That suits a log, but not what the application prints.
-    write_in_background(("stderr",))
-    if isinstance(sys.stdout, io.TextIOWrapper):
-        sys.stdout.reconfigure(line_buffering=True)
-    handler = foreground.start_log(node_name, cluster.name, log_format, log_level)
+        if kind.startswith("redpaxos.actors:"):  # A user's module may patch what redis-py imports.
+            foreground.import_redis(cluster)
+    foreground.share_output()
+    handler = foreground.start_node_log(node_name, cluster.name, log_format, log_level)
     process = ActorProcess(gathered_options(node_name, cluster, options), stop_timeout, handler)
     process.run(kind, as_json=as_json or log_format == "json")
     return ExitCode.DONE
