@@ -34,7 +34,7 @@ from redpaxos.errors import AddressError, RejectedError
 from redpaxos.paxos.aliases import ALIASES, ORIGINALS, alias_conflict, name_with_alias, resolve_aliases
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import Secret
-from redpaxos.paxos.settings import ExtendedSettings, Settings, settings_from
+from redpaxos.paxos.settings import ExtendedSettings, Settings, settings_from, with_version_number
 from redpaxos.rpc.invalid import why_invalid
 from redpaxos.support.text import (
     DURATION_EXAMPLES,
@@ -262,6 +262,7 @@ def read_config(path: Path) -> ConfigFile:
     settings = _with_underscores(f"{path}: [settings] ", settings)
     settings = _with_durations(f"{path}: [settings] ", settings)
     settings = _with_sizes(f"{path}: [settings] ", settings)
+    settings = with_version_number(settings)
     table = _with_durations(f"{path}: ", table)
     # The settings come first, so that an error names the one setting, and not the whole table.
     settings = _checked(f"{path}: [settings] ", settings, ExtendedSettings)
