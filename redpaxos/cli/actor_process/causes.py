@@ -2,11 +2,15 @@
 
 import logging
 from collections import deque
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from traceback import format_exception_only
 from types import TracebackType
+from typing import Any
 
-from redpaxos.actors.failures import Failure
-from redpaxos.consumers.actor_worker import ActorWorker
+import pykka
+
+from redpaxos.actors.failures import Failure, observing
 
 _log = logging.getLogger("redpaxos")
 
@@ -24,7 +28,18 @@ class Causes:
         self._summaries: deque[tuple[str, str]] = deque(maxlen=_KEPT_COUNT)
         self._unshown: deque[logging.LogRecord] = deque(maxlen=_KEPT_COUNT)
 
-    def note(self, failure: Failure) -> None:
+    @contextmanager
+    def watching(self) -> Iterator[None]:
+        """Note the actors' exceptions. If the block fails, write the tracebacks that standard error still lacks."""
+        try:
+            with observing(self._note):
+                yield
+        except Exception:
+            while self._unshown:
+                self._handler.handle(self._unshown.popleft())
+            raise
+
+    def _note(self, failure: Failure) -> None:
         """Remember an exception that has stopped an actor."""
         if not failure.is_fatal:
             return
@@ -42,17 +57,12 @@ class Causes:
         if not self._is_shown(_log):
             self._unshown.append(_record(problem, error, frames))
 
-    def show(self) -> None:
-        """Write the tracebacks that have not reached standard error."""
-        while self._unshown:
-            self._handler.handle(self._unshown.popleft())
-
-    def describe(self, orphan: ActorWorker) -> str:
-        """Return how the receiver of this worker has ended."""
-        receiver = orphan.receiver
-        summary = next((text for urn, text in tuple(self._summaries) if urn == receiver.actor_urn), "")
+    def describe(self, receivers: Sequence[pykka.ActorRef[Any]], consumer: str) -> str:
+        """Return how these receivers of one class have ended. The first to fail may have stopped the others."""
+        urns = {each.actor_urn for each in receivers}
+        summary = next((text for urn, text in tuple(self._summaries) if urn in urns), "")
         end = f"has failed with {summary}" if summary else "has stopped"
-        return f"{receiver.actor_class.__name__}, the receiver of consumer {orphan.consumer.name}, {end}"
+        return f"{receivers[0].actor_class.__name__}, the receiver of consumer {consumer}, {end}"
 
     def _is_shown(self, log: logging.Logger) -> bool:
         return log.isEnabledFor(logging.ERROR) and log.propagate and self._handler in logging.root.handlers

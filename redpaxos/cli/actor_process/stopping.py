@@ -4,6 +4,7 @@ import logging
 import os
 import threading
 import time
+from collections.abc import Sequence
 from contextlib import suppress
 from typing import Any
 
@@ -17,23 +18,26 @@ _log = logging.getLogger("redpaxos")
 _OUTPUT_SECONDS = 0.2
 
 
-def stop_actors(first: pykka.ActorRef[Any] | None, deadline: float) -> None:
-    """Stop `first`, and then all other actors, the newest first. Return by the deadline.
+def stop_actors(first: Sequence[pykka.ActorRef[Any]], deadline: float) -> None:
+    """Stop the actors in `first` together, and then all other actors, the newest first. Return by the deadline.
 
     Each actor delays the next by at most half of the remaining time, so one that hangs costs no other its on_stop().
     """
     stopping: dict[str, tuple[pykka.ActorRef[Any], threading.Thread]] = {}
-    waiting = pykka.ActorRegistry.get_all() + ([] if first is None else [first])
+    waiting = [*([each] for each in pykka.ActorRegistry.get_all()), first]
     while waiting:
-        actor = waiting.pop()
-        if actor.actor_urn not in stopping:
+        group = [each for each in waiting.pop() if each.actor_urn not in stopping]
+        for actor in group:
             # A subclass may extend stop(), which can then hang too. On a thread of the library it would not wait.
             thread = threading.Thread(target=_stop, args=(actor,), name="redpaxos-stop-actor", daemon=True)
             stopping[actor.actor_urn] = actor, thread
             thread.start()
-            thread.join((deadline - time.monotonic()) / 2)
+        halfway = (time.monotonic() + deadline) / 2
+        for actor in group:
+            _, thread = stopping[actor.actor_urn]
+            thread.join(halfway - time.monotonic())
         if not waiting and time.monotonic() < deadline:  # A supervisor may have started further actors.
-            waiting = [each for each in pykka.ActorRegistry.get_all() if each.actor_urn not in stopping]
+            waiting = [[each] for each in pykka.ActorRegistry.get_all() if each.actor_urn not in stopping]
     for actor, thread in stopping.values():
         thread.join(deadline - time.monotonic())
         if thread.is_alive():
