@@ -3,6 +3,8 @@
 invariants         all invariants, checked at every write and every message
 requests           compares the log and the responses with what clients have sent
 appends            compares the responses to conditional, batched and ordered appends with the log
+answers            compares the answers to proposals with the final log
+proposals          records proposals, their copies and their answers, and finds those without an answer
 streams            compares the versions and times that replicas store with the log
 entry_times        compares the times that leaders propose with the members' wall clocks
 pages              compares the pages of streams, prefixes and times with the log

@@ -6,7 +6,6 @@ and must be correct for some request with that id.
 """
 
 import re
-from collections import Counter
 
 import msgspec
 
@@ -71,20 +70,12 @@ class AppendChecker:
         # The published requests, by their reply name and by their id.
         self._by_reply: dict[str, Append] = {}
         self._by_id: dict[str, list[Append]] = {}
-        # For each append, the number of requests that have added it to the log or still may.
-        self._open_counts: Counter[Append] = Counter()
-        # The published requests that no node may ever execute.
-        self._invalid: set[Append] = set()
         # The reply names of requests that a link has corrupted for some node.
         self._corrupted: set[str] = set()
         # The client and attempts that each incarnation of a node has told that an entry is new, by its revision.
         self._told_new: dict[tuple[str, int, int], tuple[str, tuple[int, ...]]] = {}
 
     # ---- requests ----------------------------------------------------------------------------------------------------
-
-    def note_request(self, command: LogCommand) -> None:
-        """Record a request for the log that a client is about to send or publish."""
-        self._open_counts[as_append(command)] += 1
 
     def note_attempt(self, client: str, message: SubmitAppend) -> None:
         """Record one transmission of a client's request."""
@@ -100,20 +91,9 @@ class AppendChecker:
         """Record that a node receives this payload corrupted, and may therefore reject it as malformed."""
         self._corrupted.update(name.decode(errors="replace") for name in _REPLY_FIELD.findall(payload))
 
-    def note_refused(self, append: Append) -> None:
-        """Record that a client's call failed with an error which guarantees that the call appends nothing."""
-        revisions = [revision for revision, executed in self._log.appended.items() if executed == append]
-        # If a call outlives its id, its retry is a new request, which may be rejected although the call succeeded.
-        if revisions and revisions[0] < self._log.first_id_revision:
-            return
-        self._open_counts[append] -= 1
-        if revisions:
-            self.check_executed(append)
-
-    def check_executed(self, append: Append) -> None:
-        """Check that an executed append was not reported as permanently rejected."""
-        if self._open_counts[append] <= 0 or append in self._invalid:
-            self._fail("outcomes", f"{render(append)} was refused permanently, but the log has it")
+    def is_about_corruption(self, reply: str, reason: str) -> bool:
+        """Return whether a rejection concerns a corrupted payload, and not the request with this reply name."""
+        return reply in self._corrupted and reason.startswith("not a proposal:")
 
     # ---- responses to clients ----------------------------------------------------------------------------------------
 
@@ -187,7 +167,7 @@ class AppendChecker:
         """Check a rejection on the channel with this reply name, or on `rejected` if the name is empty."""
         if text.revision is not None:
             return self._fail("outcomes", f"{who} publishes a refusal that has a revision: {render(text)}")
-        if reply in self._corrupted and text.reason.startswith("not a proposal:"):
+        if self.is_about_corruption(reply, text.reason):
             return None
         if reply in self._by_reply:
             requests = [self._by_reply[reply]]
@@ -220,7 +200,7 @@ class AppendChecker:
         """Check a rejection that is not due to a failed condition.
 
         If the rejection names a trimmed or erased entry, that entry must have the append's id. Any other rejection
-        means that the append is invalid, so the append must not be in the log.
+        means that the append is invalid, which answers.py checks.
         """
         if repeat := _TRIMMED_REPEAT.search(reason):
             revision = int(repeat[1])
@@ -229,5 +209,4 @@ class AppendChecker:
                 return "that entry does not have its id"
             is_erased = any(revision + offset in self._log.erased for offset in range(len(executed.values)))
             return "" if is_erased or revision < self._log.first_revision else "no trimmed or erased entry has its id"
-        self._invalid.add(append)
-        return "the log has it" if append in self._log.appended.values() else ""
+        return ""

@@ -43,6 +43,7 @@ from redpaxos.paxos.published.channels import CHOSEN, REJECTED, reply_channel
 from redpaxos.paxos.releases import HEADERS_RELEASE
 from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.storage.truncated_slots import assign_slots
+from redpaxos.simulation.checkers.answers import Answer
 from redpaxos.simulation.checkers.appends import ChosenText, RejectedText
 from redpaxos.simulation.checkers.facts import shown
 from redpaxos.simulation.checkers.invariants import ONE_HISTORY, Invariants
@@ -51,6 +52,7 @@ from redpaxos.simulation.world.cluster import CachingCodec
 from redpaxos.simulation.world.network import Endpoint
 from redpaxos.simulation.world.trace import render
 
+_answer_decoder = msgspec.json.Decoder(Answer)
 _chosen_decoder = msgspec.json.Decoder(ChosenText)
 _rejected_decoder = msgspec.json.Decoder(RejectedText)
 # A learner queries at most eight nodes in turn, and then the acceptors.
@@ -187,8 +189,15 @@ class MessageChecker:
             self._invariants.requests.pages.check_text(who, reply, payload)
         elif channel == self._rejected_channel or (reply and "reason" in msgspec.json.decode(payload)):
             self._invariants.requests.appends.check_rejected(who, reply, _rejected_decoder.decode(payload))
+            self._note_answer(who, reply, payload)
         elif channel == self._chosen_channel or reply:
             self._check_chosen_text(who, reply, payload)
+            self._note_answer(who, reply, payload)
+
+    def _note_answer(self, who: str, reply: str, payload: bytes) -> None:
+        answer = _answer_decoder.decode(payload)
+        if not self._invariants.requests.appends.is_about_corruption(reply, answer.reason):
+            self._invariants.proposals.note_answer(who, reply, answer)
 
     def _check_chosen_text(self, who: str, reply: str, payload: bytes) -> None:
         """Check that a published entry is in its log or decree, and matches the request with this reply name."""

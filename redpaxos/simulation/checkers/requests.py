@@ -67,8 +67,6 @@ class RequestChecker:
             if group.name != FOUNDING and not was_proposed:
                 self._fail("validity", f"no client proposed {render(command)} in {group.name}")
             self._check_not_done(group, command.id)
-            if group.name == LOG:
-                self.appends.check_executed(command)
         for operation in operations:
             if (operation.machine, operation.command) not in self._operations:
                 self._fail("validity", f"no client sent {render(operation)}")
@@ -93,8 +91,6 @@ class RequestChecker:
     def note_command(self, group: str, command: LogCommand) -> None:
         """Record a command that a client is about to send."""
         self._proposed.setdefault(group, set()).add(as_append(command))
-        if group == LOG:
-            self.appends.note_request(command)
         if command.id:
             self._request_counts.setdefault((group, command.id), _RequestCounts()).request_count += 1
 

@@ -17,6 +17,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, BURSTS, ERROR, FULL, LINKS
 from redpaxos.simulation.scenarios.limits import draw_limits
 from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, Fault, LinkPlan, NodePlan, Plan
+from redpaxos.simulation.scenarios.targeted.answers import draw_takeovers
 from redpaxos.simulation.scenarios.targeted.appends import with_appends
 from redpaxos.simulation.scenarios.targeted.contention import with_contention
 from redpaxos.simulation.scenarios.targeted.copies import after_finalization, copying, with_copies
@@ -60,6 +61,10 @@ _NODE_FAULTS = (
 _SERVER_FAULTS = (*BURSTS, "server down", "server killed", "server frozen", "subscriptions lost")
 _PARTICIPANT_FAULTS = ("garbage frame", "subscriber cut off")
 
+# Tests and the ledger of mutants name lower seeds, whose plans must stay the same.
+_FIRST_TAKEOVER_SEED = 1000
+_TAKEOVER_SHARE = 0.12
+
 # Each of these returns the plan unchanged, or adds one more kind of scenario.
 _ADDITIONS = (
     with_fresh_values,
@@ -84,6 +89,8 @@ _ADDITIONS = (
 
 def draw(seed: int) -> Plan:
     """Draw the plan for this seed. One plan in five has a sequential caller."""
+    if seed >= _FIRST_TAKEOVER_SEED and Random(f"has takeovers {seed}").random() < _TAKEOVER_SHARE:
+        return draw_takeovers(seed)
     rng = Random(f"one caller {seed}")
     drawn = rng.random()
     # Each threshold is the upper bound of one share of the seeds. The first two shares get no additions.

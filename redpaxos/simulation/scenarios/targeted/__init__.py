@@ -13,6 +13,7 @@ bottlenecks        a node or client with little bandwidth, or one that is slow t
 upgrades           nodes of two releases, and upgrades
 appends            conditional, batched and ordered appends
 streams            appends to streams, reads of streams, prefixes and times, and wrong wall clocks
+answers            proposers take over while they hold copies of published proposals
 headers            appends with headers, and clients that are too old for them
 damage             lost page writes, and bits that flip unnoticed in rows and keys
 layouts            separate and mixed roles, stores in memory, and replaced proposers and learners
