@@ -50,9 +50,11 @@ def draw_takeovers(seed: int) -> Plan:
     features = [name for name, share in FEATURES.items() if rng.random() < share]
     nodes = _draw_nodes(rng, features)
     settings = _draw_settings(rng, features)
-    if rng.random() < 0.2:
+    if "a3" in [node.name for node in nodes] and rng.random() < 0.6:
         faults = _draw_lost_quorum(rng, nodes)
         settings = replace(settings, request_timeout_seconds=_TIMEOUT_SECONDS)
+    elif rng.random() < 0.4:
+        faults = _draw_long_absence(rng, nodes)
     else:
         faults = list(_draw_absences(rng, nodes))
     chaos_seconds = max(_CHAOS_SECONDS, *(fault.at + fault.seconds for fault in faults))
@@ -117,8 +119,7 @@ def _isolation(at: float, victim: str, nodes: tuple[NodePlan, ...], seconds: flo
 def _draw_absences(rng: Random, nodes: tuple[NodePlan, ...]) -> Iterator[Fault]:
     """Draw pairs of faults: one proposer is absent, and the leader fails at about the time of its return."""
     has_ephemeral = any(node.is_in_memory for node in nodes)
-    # A proposer that is absent from the start has never heard of the leader.
-    at = rng.choice((0.0, 1.0, 1.0))
+    at = 1.0
     while at < _CHAOS_SECONDS - 1:
         first, second = rng.sample([node.name for node in nodes[:2]], 2)
         for victim, seconds in ((first, rng.choice((0.4, 1.0, 1.8))), (LEADER, rng.choice((0.3, 0.9)))):
@@ -132,15 +133,24 @@ def _draw_absences(rng: Random, nodes: tuple[NodePlan, ...]) -> Iterator[Fault]:
             at += seconds + rng.uniform(-0.15, 0.2)
 
 
+def _draw_long_absence(rng: Random, nodes: tuple[NodePlan, ...]) -> list[Fault]:
+    """Draw the faults for a proposer that misses most of a term, or all of it, and then succeeds its leader."""
+    left_at = rng.choice((0.0, 1.0))
+    returned_at = rng.uniform(2.5, 3.5)
+    return [
+        _isolation(left_at, nodes[1].name, nodes, returned_at - left_at),
+        _isolation(returned_at + rng.choice((-0.05, 0.15, 0.3)), LEADER, nodes, seconds=1.2),
+    ]
+
+
 def _draw_lost_quorum(rng: Random, nodes: tuple[NodePlan, ...]) -> list[Fault]:
     """Draw the faults for a proposer that catches up without a leader, and alone receives the proposals."""
     behind = rng.choice(nodes[:2]).name
     others = tuple(node.name for node in nodes if node.name != behind)
-    members = tuple(node.name for node in nodes if "acceptor" in node.roles and node.name != behind)
     lost_at = rng.uniform(2.0, 2.5)
     return [
         _isolation(_START_SECONDS, behind, nodes, lost_at + rng.uniform(0.3, 0.8)),
-        Fault(lost_at, rng.choice(("crash", "pause")), members, seconds=4.0),
+        Fault(lost_at, rng.choice(("crash", "pause")), ("a2", "a3"), seconds=4.0),
         Fault(lost_at, "one way", (_PUBLISHER, *others), seconds=4.0),
     ]
 
