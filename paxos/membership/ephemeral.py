@@ -11,6 +11,13 @@ SUFFIX_BYTES = 6
 """A name ends with SUFFIX_START and this many random bytes, in hexadecimal."""
 KEPT_COUNT = 256
 """How many ephemeral nodes another node keeps in memory. One that still runs is learned again from its next frame."""
+LONGEST_NAME = 64 - len(SUFFIX_START) - 2 * SUFFIX_BYTES
+"""How many characters a name may have before its suffix."""
+
+DISK_ADVICE = (
+    "an ephemeral node copies the whole log at each start, so give it a larger disk; if your code only consumes "
+    "entries, use `redpaxos consumer run CONSUMER --handler MODULE:NAME` instead, which keeps no copy"
+)
 
 _REPORTED_COUNT = 8
 _NAME = re.compile(rf".+{re.escape(SUFFIX_START)}[0-9a-f]{{{2 * SUFFIX_BYTES}}}")

@@ -6,6 +6,7 @@ import sqlite3
 from pathlib import Path
 
 from redpaxos.paxos.errors import Diagnosis, Remedy
+from redpaxos.paxos.membership.ephemeral import DISK_ADVICE, is_ephemeral
 from redpaxos.storage.base import StorageError, StoreDamagedError, StoreInUseError
 from redpaxos.transport.base import OPEN_FILES_ADVICE
 
@@ -80,7 +81,10 @@ def as_storage_error(path: Path, error: sqlite3.Error | OSError | UnicodeDecodeE
 
 
 def _full(path: Path, reason: str) -> StorageError:
-    return StorageError(f"{path} has no space left ({reason}): free space on its disk, then start the node again")
+    problem = f"{path} has no space left ({reason})"
+    if is_ephemeral(path.parent.name) or is_ephemeral(path.name):
+        return StorageError(Diagnosis(f"{problem}: {DISK_ADVICE}"))
+    return StorageError(f"{problem}: free space on its disk, then start the node again")
 
 
 def _refused(path: Path, reason: str) -> StorageError:
