@@ -9,6 +9,7 @@ operations for it. Ongaro, "Consensus: Bridging Theory and Practice", section 5.
 """
 
 from collections.abc import Iterable, Iterator
+from copy import copy
 from hashlib import blake2b
 from typing import Protocol
 
@@ -87,18 +88,51 @@ class SnapshotReader(Protocol):
         ...
 
 
-class _Digests:
-    """Computes the digest of a snapshot's contents once for each release, because each release has its own format.
+class _HeadStart(Struct, frozen=True, array_like=True, gc=False):
+    """A snapshot's first part, up to its release. paxos/replica/executor.py defines the whole part."""
 
-    The digest that matches identifies the snapshot's release.
+    slot: int
+    digest: object = None
+    clock: object = None
+    opened_count: object = None
+    digests: object = None
+    leader_ballot: object = None
+    missing_machines: object = None
+    release: int = 1
+
+
+def _possible_releases(first_content: bytes) -> Iterable[int]:
+    """Return the release that a snapshot names, unless it is unknown. An unreadable first part rules out none."""
+    try:
+        release = msgspec.msgpack.decode(first_content, type=_HeadStart).release
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return KNOWN_RELEASES
+    return (release,) if release in KNOWN_RELEASES else ()
+
+
+class _Digests:
+    """Computes the digest of a snapshot's contents, whose key is the format of a release.
+
+    Without `releases`, the first content says which release that is.
     """
 
-    def __init__(self, releases: Iterable[int] = KNOWN_RELEASES) -> None:
-        self._digests = {release: blake2b(digest_size=16, key=snapshot_format(release)) for release in releases}
+    def __init__(self, releases: Iterable[int] = ()) -> None:
+        self._releases = releases
+        self._has_begun = False
+        self._digests: dict[int, blake2b] = {}
 
     def update(self, content: bytes) -> None:
+        if not self._has_begun:
+            self._has_begun = True
+            for release in self._releases or _possible_releases(content):
+                self._digests[release] = blake2b(digest_size=16, key=snapshot_format(release))
         for digest in self._digests.values():
             digest.update(content)
+
+    def copy(self) -> "_Digests":
+        other = copy(self)
+        other._digests = {release: digest.copy() for release, digest in self._digests.items()}  # noqa: SLF001
+        return other
 
     def of(self, release: int) -> bytes:
         return self._digests[release].digest()
@@ -214,25 +248,25 @@ class SnapshotCopier:
         self.slot = slot
         self.next_number = 0
         self._store_id = store_id
-        # The digests of all parts so far: as they were received, and as this store keeps them.
         self._theirs = _Digests()
-        self._mine = _Digests()
 
     def take(self, part: SnapshotPart) -> SnapshotPart | None:
         """Convert the next part for this store. Return None if it is the last part and its digest is wrong."""
+        if not part.digest:
+            self._theirs.update(part.content)
+            self.next_number += 1
+            return SnapshotPart(self.slot, part.number, part.content)
+        # The last part is the origin. The copy names this store instead, and so needs a digest of its own.
+        mine = self._theirs.copy()
         self._theirs.update(part.content)
-        content = part.content
-        release = 0
-        if part.digest:
-            release = self._theirs.release_of(part.digest)
-            if not release:
-                return None
-            # The last part is the origin. The copy names this store instead, and so needs a digest of its own.
-            origin = msgspec.msgpack.decode(content, type=Origin)
-            content = msgspec.msgpack.encode(replace(origin, store_id=self._store_id, is_unconfirmed=True))
-        self._mine.update(content)
+        release = self._theirs.release_of(part.digest)
+        if not release:
+            return None
+        origin = msgspec.msgpack.decode(part.content, type=Origin)
+        content = msgspec.msgpack.encode(replace(origin, store_id=self._store_id, is_unconfirmed=True))
+        mine.update(content)
         self.next_number += 1
-        return SnapshotPart(self.slot, part.number, content, self._mine.of(release) if part.digest else b"")
+        return SnapshotPart(self.slot, part.number, content, mine.of(release))
 
 
 def split_into_parts(values: Iterable[object], sizes: Iterable[int]) -> Iterator[bytes]:
