@@ -1,5 +1,6 @@
 """An ephemeral proposer or learner has its own name and directory, and the cluster never relies on it."""
 
+import errno
 import shutil
 import subprocess
 import sys
@@ -8,11 +9,15 @@ import pytest
 
 import redpaxos
 from redpaxos.actors import Acceptor, Learner, Proposer
+from redpaxos.actors.advice import explanation
 from redpaxos.admin.health import Health
 from redpaxos.admin.replicas import complete_copies, replica_warnings
 from redpaxos.admin.retiring import retire
+from redpaxos.node import ephemeral as directories
 from redpaxos.node import mounts
+from redpaxos.storage.error_messages import as_storage_error
 from tests.helpers.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.reports import answer
 
 
 @pytest.fixture
@@ -38,11 +43,87 @@ def test_it_removes_its_own_directory_and_those_of_killed_processes_and_nothing_
     first = start(Learner, "l1", ephemeral=True)
     (base / "killed.eph-0123456789ab").mkdir()
     (base / "killed.eph-0123456789ab/log.sqlite3").touch()
-    (base / "killed.eph-0123456789ab-owner").touch()
+    (owner_file,) = base.glob("*-owner*")
+    for name in ("killed.eph-0123456789ab", "without-directory.eph-0123456789ab"):
+        (base / owner_file.name.replace(first.name, name)).touch()
     second = start(Learner, "l1", ephemeral=True)
     assert sorted(path.parent.name for path in base.glob("*/log.sqlite3")) == sorted([first.name, second.name])
     first.stop(), second.stop()
     assert {path: path.stat().st_mtime_ns for path in base.iterdir()} == lasting
+
+
+def leftovers(start, base):
+    """Return a directory such as a killed learner leaves, with an owner file that is not locked."""
+    with start(Learner, "l1", ephemeral=True) as learner:
+        (owner_file,) = base.glob(f"{learner.name}-owner*")
+    owner_file.touch()
+    (base / learner.name).mkdir()
+    return base / learner.name
+
+
+def test_leftovers_stay_while_a_plain_learner_runs_on_them(start, redpaxos_network, tmp_path):
+    left = leftovers(start, tmp_path / "l1")
+    with Learner.start(redpaxos_network, left.name, ["a1"], data_dir=left):
+        start(Learner, "l1", ephemeral=True).stop()
+        assert (left / "log.sqlite3").exists()
+    start(Learner, "l1", ephemeral=True).stop()
+    assert list(left.parent.iterdir()) == []
+
+
+def test_a_symbolic_link_is_not_followed(start, tmp_path):
+    left = leftovers(start, tmp_path / "l1")
+    (left / "notes").touch()
+    left.symlink_to(left.rename(tmp_path / "elsewhere"))
+    start(Learner, "l1", ephemeral=True).stop()
+    assert [file.name for file in left.iterdir()] == ["notes"]
+
+
+@pytest.mark.parametrize(
+    ("owner", "other", "is_kept"),
+    [("nfs", "nfs", True), ("nfs", "ext4", True), ("ext4", "nfs", True), ("ext4", "ext4", False)],
+)
+def test_another_kernel_removes_leftovers_only_from_a_local_disk(
+    start, tmp_path, monkeypatch, caplog, *, owner, other, is_kept
+):
+    def boot(boot_id, kind):
+        (tmp_path / "boot").write_text(boot_id)
+        (tmp_path / "mounts").write_text(f"2 1 0:2 / / rw - {kind} x rw\n")
+
+    caplog.set_level("INFO", "redpaxos")
+    monkeypatch.setattr(mounts, "MOUNTS", tmp_path / "mounts")
+    monkeypatch.setattr(directories, "_BOOT_ID", tmp_path / "boot")
+    boot("first", owner)
+    left = leftovers(start, tmp_path / "l1")
+    boot("second", other)
+    start(Learner, "l1", ephemeral=True).stop()
+    assert (left.exists(), f"{left} may be in use" in caplog.text) == (is_kept, is_kept)
+    boot("first", owner)
+    start(Learner, "l1", ephemeral=True).stop()
+    assert list(left.parent.iterdir()) == []
+
+
+def test_an_owner_file_that_another_start_has_removed_is_created_again(start, tmp_path, monkeypatch):
+    lock = directories.lock
+
+    def lock_too_late(file, store):
+        monkeypatch.setattr(directories, "lock", lock)
+        descriptor = lock(file, store)
+        file.unlink()
+        return descriptor
+
+    monkeypatch.setattr(directories, "lock", lock_too_late)
+    start(Learner, "l1", ephemeral=True)
+    assert (directories.lock, len(list(tmp_path.glob("l1/*-owner*")))) == (lock, 1)
+
+
+def test_the_remedy_for_a_full_disk_is_a_worker_without_a_copy(tmp_path):
+    name = "shop.eph-0123456789ab"
+    error = as_storage_error(tmp_path / name / "log.sqlite3", OSError(errno.ENOSPC, "No space left on device"))
+    (warning,) = Health([answer(name, "learner", disk_bytes=10**9, disk_free_bytes=0)]).early_warnings()
+    for text in (warning.text, explanation(name, "learner", error, has_directory=True)):
+        assert text.endswith("`redpaxos consumer run CONSUMER --handler MODULE:NAME` instead, which keeps no copy")
+        assert "trim" not in text
+    assert explanation(name, "learner", KeyError("tea"), has_directory=True).endswith("start the actor again")
 
 
 def test_it_is_no_copy_and_is_not_missed(start):
@@ -76,7 +157,9 @@ def test_an_acceptor_a_long_name_and_a_wrong_value_are_refused(start, redpaxos_n
 def test_only_a_lasting_store_warns_of_a_place_that_does_not_last(
     redpaxos_network, tmp_path, monkeypatch, caplog, *, kind, warns
 ):
-    (tmp_path / "mounts").write_text(f"overlay / overlay rw 0 0\nx {tmp_path}/my\\040data {kind} rw 0 0\n")
+    (tmp_path / "mounts").write_text(
+        f"2 1 0:2 / / rw - overlay overlay rw\n3 2 0:3 / {tmp_path}/my\\040data rw - {kind} x rw\n"
+    )
     monkeypatch.setattr(mounts, "MOUNTS", tmp_path / "mounts")
     for ephemeral in (True, False):
         Learner.start(redpaxos_network, 1, [1], data_dir=tmp_path / "my data/l1", ephemeral=ephemeral)
