@@ -24,6 +24,9 @@ def wipe(
 
     For --skip-absent, a node also counts as absent if it joins during the wipe, or is still rebuilding for an
     interrupted one.
+
+    Ephemeral nodes may start and stop meanwhile. The command names those that it has not reached, because the files of
+    a killed one keep the values.
     """
     with cluster.connect() as client:
         nodes = client.wipe(history=history, skip_absent=skip_absent, forget=forget, progress=say, timeout=timeout)
