@@ -28,6 +28,12 @@ def is_ephemeral(node: str) -> bool:
     return SUFFIX_START in node and _NAME.fullmatch(node) is not None
 
 
+def sample_name(node: str) -> str:
+    """Return a name that this node could get if it were ephemeral, or "" if it can get none."""
+    can_get_suffix = 0 < len(node) <= LONGEST_NAME and not is_ephemeral(node)
+    return node + SUFFIX_START + "0f" * SUFFIX_BYTES if can_get_suffix else ""
+
+
 def without_old_ephemerals(offers: dict[str, int]) -> dict[str, int]:
     """Return the offers for a report. The latest ephemeral nodes stay, so that a client waits for their reports."""
     old = set([node for node in offers if is_ephemeral(node)][:-_REPORTED_COUNT])

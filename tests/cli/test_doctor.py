@@ -105,6 +105,14 @@ def test_an_acl_without_reply_channels_gets_a_warning_with_the_rule_to_add(serve
     assert f"add {rule} " in found
 
 
+def test_an_acl_that_denies_the_ephemeral_name_gets_a_warning_with_the_rule_to_add(server, doctor):
+    rule = "&redpaxos:{demo.0}:*:from:n1.eph-*"
+    server.cli(*blocks("docs/security.md")[0].text.splitlines()[0].replace(rule, "").split())
+    found = doctor(server.url.replace("//", "//n1:SECRET-OF-N1@"), *NODE)["channels"]
+    assert found.startswith("warning: node n1 works, but cannot run with --ephemeral")
+    assert f"add {rule} " in found
+
+
 def test_credentials_that_are_missing_wrong_or_from_a_command_are_reported(server, doctor):
     server.cli("CONFIG", "SET", "requirepass", "hush")
     assert doctor(server.url)["login"].startswith("failed")
