@@ -7,6 +7,9 @@ from redpaxos.paxos.settings import SHARED_SETTINGS
 
 SAME_SETTINGS_ADVICE = "give all nodes the same [settings]"
 
+# The proposers decide what retention deletes, and a learner only follows.
+_RETENTION = ("retention_entries", "retention_bytes", "retention_days", "duplicate_window_days")
+
 # The names of the nodes that have each value of a setting.
 _Holders = dict[float, list[str]]
 
@@ -35,7 +38,8 @@ def _differing(reports: Iterable[Report]) -> dict[str, _Holders]:
     """Return the settings that have several values, each with its most common value first."""
     settings: dict[str, _Holders] = {name: {} for name in SHARED_SETTINGS}
     for report in reports:
-        for name in settings.keys() & report.settings.keys():
+        ignored = _RETENTION if report.actors == ("learner",) else ()
+        for name in (settings.keys() & report.settings.keys()).difference(ignored):
             settings[name].setdefault(report.settings[name], []).append(report.node)
     return {
         name: dict(sorted(holders.items(), key=lambda item: -len(item[1])))

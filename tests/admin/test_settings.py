@@ -31,6 +31,14 @@ def test_the_node_that_differs_gets_a_warning_with_all_values(name):
     assert (finding.verdict, difference in finding.text) == ("warning", True)
 
 
+@pytest.mark.parametrize(("kind", "warned"), [("learner", []), ("proposer", ["shop"])])
+def test_a_learner_needs_no_retention_but_the_other_settings(kind, warned):
+    others = [node(name, retention_days=7, duplicate_window_days=9) for name in ("n1", "n2")]
+    assert list(warnings_of(*others, answer("shop", kind, settings=shared_values(Settings())))) == warned
+    slow = answer("shop", kind, settings=shared_values(Settings(election_timeout_seconds=7)))
+    assert "election_timeout_seconds" in warnings_of(*others, slow)["shop"]
+
+
 def test_every_difference_is_named_and_a_tie_warns_about_both_sides():
     warnings = warnings_of(node("n1", retention_days=1, value_bytes=100), node("n2"))
     assert list(warnings) == ["n1", "n2"]
