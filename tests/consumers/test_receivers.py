@@ -1,0 +1,212 @@
+"""A worker whose handler is an actor's ask() follows that actor."""
+
+import asyncio
+import logging
+import queue
+import threading
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, contextmanager
+from types import SimpleNamespace
+from unittest.mock import Mock
+
+import pykka
+import pytest
+
+import redpaxos.asyncio
+from redpaxos.consumers import receivers
+from redpaxos.rpc import spans
+from redpaxos.rpc.futures import Bell
+from redpaxos.rpc.polls import Polls
+from redpaxos.testing import LocalCluster
+from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
+from tests.helpers.cluster import eventually
+
+
+class Cook(pykka.ThreadingActor):
+    def __init__(self, **hooks):
+        super().__init__()
+        vars(self).update(hooks)
+
+
+@pytest.fixture
+def gate():
+    return threading.Event()
+
+
+@pytest.fixture
+def cook(gate):
+    with ExitStack() as actors:
+
+        def start(kind=Cook, **hooks):
+            actor = kind.start(**hooks)
+            actors.callback(actor.stop)
+            return actor
+
+        yield start
+        gate.set()
+
+
+@pytest.fixture
+def run(client, cook, gate):
+    with ThreadPoolExecutor(4) as pool, ExitStack() as stops:
+
+        def start(actor, client=client, **options):
+            consumer = client.consumer("billing", ttl=60)
+            stops.callback(consumer.stop)
+            return SimpleNamespace(stop=consumer.stop, result=pool.submit(consumer.run, actor.ask, **options).result)
+
+        yield start
+        gate.set()
+
+
+def test_a_worker_joins_after_on_start(workers, cook, run, gate, *, monkeypatch, caplog):
+    monkeypatch.setattr(receivers, "_START_SECONDS", 0)
+    workers.append(3)
+    got = []
+    actor = cook(on_start=gate.wait, on_receive=got.append)
+    stopped, patient = run(actor), run(actor, follow=False, time_limit=SECONDS)
+    eventually(lambda: caplog.text.count("cannot join until Cook") == 2)
+    stopped.stop()
+    stopped.result(SECONDS)
+    assert workers.client.consumers() == []
+    gate.set()
+    patient.result(SECONDS)
+    assert [entry.revision for entry in got] == [1, 2, 3]
+
+
+def test_a_failed_start_or_a_closed_client_ends_the_wait(nodes, client, cook, run, gate):
+    actor = cook(on_start=lambda: gate.wait() / 0, on_receive=id)
+    with nodes.connect() as other:
+        closed, failed = run(actor, other), run(actor)
+        eventually(lambda: actor.actor_inbox.qsize() == 2)
+    with pytest.raises(redpaxos.NotDoneError, match="closed"):
+        closed.result(SECONDS)
+    gate.set()
+    with pytest.raises(pykka.ActorDeadError):
+        failed.result(SECONDS)
+    assert client.consumers() == []
+
+
+def test_an_actor_without_on_receive_gets_no_entry(client, cook):
+    with pytest.raises(redpaxos.RejectedError, match="Cook would drop every entry"):
+        client.consumer("billing").run(cook().ask)
+    with pytest.raises(redpaxos.RejectedError, match="Cook would drop every entry"):
+        asyncio.run(redpaxos.asyncio.Client(client).consumer("billing").run(cook().ask))
+    assert client.consumers() == []
+
+
+def test_on_receive_may_come_from_a_mock_or_from_on_start(client, cook):
+    handle = Mock()
+
+    class Late(Cook):
+        def on_start(self):
+            self.on_receive = handle
+
+    client.propose("tea")
+    client.consumer("mock").run(cook(on_receive=handle).ask, follow=False)
+    client.consumer("late").run(cook(Late).ask, follow=False)
+    assert handle.call_count == 2
+
+
+@pytest.mark.parametrize("inbox_size", [0, 1])
+def test_each_entry_waits_behind_the_actors_other_messages(workers, cook, run, inbox_size):
+    got = []
+
+    class Busy(Cook):
+        _create_actor_inbox = staticmethod(lambda: queue.Queue(inbox_size))
+
+        def on_receive(self, message):
+            got.append(getattr(message, "revision", message))
+            if message != "own":
+                self.actor_ref.tell("own")
+
+    workers.append(3)
+    run(cook(Busy), follow=False).result(SECONDS)
+    assert got[:5] == [1, "own", 2, "own", 3]
+
+
+def test_an_actor_may_return_the_future_of_its_own_next_message(workers, cook, run):
+    workers.append(2)
+    actor = cook(on_receive=lambda it: 1 / (it - 1) if type(it) is int else actor.ask(it.revision, block=False))
+    run(actor, follow=False, attempts=1).result(SECONDS)
+    assert [each.revision for each in workers.status().parked] == [1]
+
+
+@pytest.mark.parametrize("options", [{}, {"concurrency": 1}, {"batch": 1}])
+@pytest.mark.parametrize("is_stopping", [False, True])
+def test_a_long_call_delays_neither_commits_nor_a_new_worker(workers, cook, run, gate, *, options, is_stopping):
+    first, second = [], []
+    workers.append(50)
+    busy = run(cook(on_receive=lambda work: (first.append(work), len(first) == 10 and gate.wait())), **options)
+    eventually(lambda: len(first) == 10)
+    if is_stopping:
+        busy.stop()
+    workers.until(lambda status: status.next_revision == 10)
+    run(cook(on_receive=second.append))
+    eventually(lambda: len(second) >= 10)
+    gate.set()
+    workers.until(lambda status: not status.lag)
+    assert len(first + second) == 50
+
+
+def test_entries_that_have_passed_a_long_call_are_committed(workers, released):
+    def positions():
+        record = workers.billing._keys.read(SECONDS)[0].record  # noqa: SLF001
+        return {each.position for each in record.shards}, [each.position for each in record.stragglers.values()]
+
+    workers.append(20)
+    workers.start(lambda entry: entry.revision == 1 and released.wait(), concurrency=2)
+    eventually(lambda: len(workers.calls) == 19 and positions() == ({21}, [1]))
+
+
+def test_ctrl_c_does_not_wait_for_a_single_call(workers, cook, gate, monkeypatch):
+    got = []
+
+    def interrupted(bell, seconds, sleep=Bell.sleep, caller=threading.current_thread()):  # noqa: B008
+        if len(got) == 2 and threading.current_thread() is caller:
+            got.append("interrupted")
+            raise KeyboardInterrupt
+        return sleep(bell, seconds)
+
+    workers.append(3)
+    monkeypatch.setattr(Bell, "sleep", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        workers.billing.run(cook(on_receive=lambda entry: (got.append(entry), len(got) > 1 and gate.wait())).ask)
+    assert workers.status().next_revision == 2
+
+
+def test_each_call_has_a_span_and_a_bad_entry_has_one_traceback(workers, cook, run, monkeypatch, caplog):
+    ended = []
+
+    @contextmanager
+    def process(cluster, consumer, entries):
+        try:
+            yield
+            ended.append(entries[0].revision)
+        except ZeroDivisionError:
+            ended.append("failed")
+
+    caplog.set_level(logging.INFO)
+    workers.append(3)
+    monkeypatch.setattr(spans, "observer", Mock(process=process))
+    run(cook(on_receive=lambda entry: 1 / (entry.revision - 2)), follow=False, attempts=2).result(SECONDS)
+    assert ended == [1, "failed", "failed", 3]
+    assert caplog.text.count("Traceback") == 1
+
+
+def test_a_worker_waits_for_entries_at_whichever_node_leads(cook, run, monkeypatch):
+    sources = [""]
+
+    def wait(polls, node, *args, wait=Polls.wait, **options):
+        sources.append(node)
+        return wait(polls, node, *args, **options)
+
+    monkeypatch.setattr(Polls, "wait", wait)
+    with LocalCluster("memory") as nodes:
+        client = nodes.connect(timeout=SECONDS)
+        worker = run(cook(on_receive=id), client)
+        for name in ("n2", "n3"):
+            client.transfer_lead(name)
+            eventually(lambda name=name: client.propose(0) and sources[-1] == name)
+        worker.stop()
+        worker.result(SECONDS)
