@@ -16,6 +16,9 @@ scheduler   starts calls within the limits, and applies their outcomes
 calls       one call, which any thread or task may make
 feed        reads the entries of a worker's share
 backlogs    keeps each stream in order while others pass it, and forms batches
+parking     parks streams within the limits, several at a time
+turns       divides the time between retries and other calls
+streaks     slows the calls and the log while everything fails
 probes      calls parked entries again
 abandoned   tracks abandoned calls, and counts their late successes
 losses      decides which calls are recorded
@@ -34,6 +37,9 @@ A worker's *share* is its shards with their stragglers.
 A *backlog* holds one stream's unhandled entries that the feed has passed, and is stored as a resumed straggler. A
 *probe* is a call for a parked entry. A call is *abandoned* if it exceeds its time limit and cannot be interrupted. A
 worker is *stuck* if abandoned calls fill `max_calls`, and each is overdue. A *receiver* is an actor that gets calls.
+
+A *dead letter* is a call of the function `dead_letter`, which is scheduled after an entry's last attempt or a failed
+probe. A worker is *blocked* if streams that it cannot park keep it from reading new entries.
 
 The *record* holds all owners and positions (paxos/machines/kv/consumers.py). It is rewritten when a share changes, or
 when many entries have passed a backlog. In between, each worker commits to a *progress* key of its own, so that workers

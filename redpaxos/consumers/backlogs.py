@@ -1,7 +1,8 @@
 """Choose the entries of the next call, so that each stream stays in order while others pass it. This performs no I/O.
 
 An unhandled entry is always in the feed or in its stream's backlog. It enters the backlog before it leaves the feed, so
-the positions are right even after Ctrl-C. Each backlog is running, paused or due. The oldest due entry starts first.
+the positions are right even after Ctrl-C. Each backlog is running, paused, due, or held until it is parked. The oldest
+due entry starts first. If streams may pass each other, those whose pause has ended wait in a queue of their own.
 """
 
 import math
@@ -31,6 +32,7 @@ class Backlogs:
     def __init__(self, *, keeps_log_order: bool) -> None:
         self.fresh: deque[Entry] = deque()  # The feed's entries.
         self.open: dict[str, Entry] = {}  # The first entry of each backlog.
+        self.retries: deque[Entry] = deque()  # The entries whose pauses have ended, unless the log's order is kept.
         self.capacity = 1  # How many backlogs fit into the record.
         self.uncommitted: set[int] = set()  # The revisions that count towards COMMIT_COUNT.
         self._keeps_log_order = keeps_log_order
@@ -45,6 +47,15 @@ class Backlogs:
         """When the next pause ends, or infinity."""
         return self._paused[0][0] if self._paused else math.inf
 
+    @property
+    def is_full(self) -> bool:
+        """Whether the backlogs fill their part of the record, or of the memory."""
+        return len(self.open) >= self.capacity or self._waiting_bytes >= WAITING_BYTES
+
+    def is_blocked_by(self, paused_count: int) -> bool:
+        """Return whether this many paused backlogs keep all fresh entries waiting."""
+        return paused_count > 0 and (self._keeps_log_order or paused_count >= _PAUSED_COUNT or self.is_full)
+
     def positions(self) -> dict[str, int]:
         """Return the position of each stream that has a backlog."""
         return {stream: first.revision for stream, first in self.open.items()}
@@ -56,7 +67,7 @@ class Backlogs:
         return math.inf
 
     def peek(self) -> Entry | None:
-        """Return the oldest entry that may start. Fresh entries that must wait move to their backlogs."""
+        """Return the oldest entry that may start, or else a retry. Fresh entries that must wait move to backlogs."""
         fresh = self.fresh
         if not self.open:
             return fresh[0] if fresh else None
@@ -66,17 +77,21 @@ class Backlogs:
             if fresh[0].stream not in self.open:
                 return fresh[0]
             self._defer()
-        return self.open[self._due[0][1]] if due < barrier else None
+        if due < barrier:
+            return self.open[self._due[0][1]]
+        return self.retries[0] if self.retries else None
 
     def start(self, first: Entry, size: int) -> list[Entry]:
-        """Return up to `size` entries in log order, given the one that peek() has returned. Their backlogs then run."""
+        """Return up to `size` entries in log order, given that of peek() or the first retry. Their backlogs run."""
         if size > 1 and first.revision not in self._failed:
             return self._start_batch(first, size)
-        if first.stream in self.open:
-            heappop(self._due)
-        else:
+        if first.stream not in self.open:
             self.open[first.stream] = first
             self.fresh.popleft()
+        elif self.retries and first is self.retries[0]:
+            self.retries.popleft()
+        else:
+            heappop(self._due)
         return [first]
 
     def finish(self, entries: list[Entry]) -> None:
@@ -99,7 +114,7 @@ class Backlogs:
             self._schedule(stream)
 
     def split(self, entries: list[Entry]) -> None:
-        """Have the entries of a failed batch called one by one."""
+        """Have the entries of a failed call passed to one call each, without a pause."""
         self._failed.update(entry.revision for entry in entries)
         for stream in {entry.stream for entry in entries}:
             self._schedule(stream)
@@ -112,12 +127,17 @@ class Backlogs:
     def wake(self, now: float) -> None:
         """End the pauses that are over."""
         while self.wake_time <= now:
-            self._schedule(heappop(self._paused)[1])
+            _, stream = heappop(self._paused)
+            if self._keeps_log_order:
+                self._schedule(stream)
+            elif stream in self.open:
+                self.retries.append(self.open[stream])
 
     def keep(self, streams: Collection[str]) -> None:
         """Close the backlogs of all other streams."""
         self._due = sorted(each for each in self._due if each[1] in streams)
         self._paused = sorted(each for each in self._paused if each[1] in streams)
+        self.retries = deque(entry for entry in self.retries if entry.stream in streams)
         for stream in self.open.keys() - streams:
             first = self.open.pop(stream)
             waiting = self._waiting.pop(stream, ())
@@ -128,7 +148,7 @@ class Backlogs:
         """Return whether another entry may leave the feed. If not, the open backlogs must drain first."""
         return (
             len(self.open) < self.capacity
-            and len(self._paused) < _PAUSED_COUNT
+            and len(self._paused) + len(self.retries) < _PAUSED_COUNT
             and self._waiting_bytes < WAITING_BYTES
             and len(self.uncommitted) < COMMIT_COUNT
         )

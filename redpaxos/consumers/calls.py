@@ -23,6 +23,7 @@ class Call(Struct, eq=False):
     started_at: float
     _ended: EndedCalls
     is_probe: bool = False
+    cause: BaseException | None = None  # If set, this is a call of `dead_letter`, which gets this error.
     error: BaseException | None = None
     is_fatal: bool = False
     has_ended: bool = False

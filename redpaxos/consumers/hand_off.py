@@ -6,7 +6,7 @@ a call records the outcome, and puts the next entry into the actor's inbox, behi
 - The loan is the iterator of Worker.calls(), which makes all checks between two calls. It advances only under the lock.
 - The loan ends with that iterator, at a failure, at a time limit, and otherwise after 0.2 seconds. So the worker
   commits and rebalances during a long call. A call that ends without a loan only reports its outcome.
-- An actor's thread never waits. A thread of the pool waits for a returned future.
+- An actor's thread never waits. A thread of the pool waits for a returned future, and runs `dead_letter`.
 """
 
 import logging
@@ -22,7 +22,15 @@ import pykka
 from msgspec import Struct
 
 from redpaxos.consumers.calls import Call
-from redpaxos.consumers.handlers import CHECK_SECONDS, ActorAnswer, await_result, is_fatal, is_final, to_batch
+from redpaxos.consumers.handlers import (
+    CHECK_SECONDS,
+    ActorAnswer,
+    await_result,
+    is_fatal,
+    is_final,
+    make_dead_letter,
+    to_batch,
+)
 from redpaxos.consumers.pool import Pool
 from redpaxos.consumers.receivers import LOOKUP, Receiver
 from redpaxos.consumers.worker import Worker
@@ -93,7 +101,10 @@ class HandOff:
         """Start calls until the next must wait for a running one. Return False if the iterator ends first."""
         scheduler = self._worker.scheduler
         for call in calls:
-            self._send(call, preferred if preferred.is_idle else self._idle_receiver())
+            if call.cause is None:
+                self._send(call, preferred if preferred.is_idle else self._idle_receiver())
+            else:
+                self._pool.submit(call, self._make_dead_letter)
             if scheduler.is_full:
                 return True
         return False
@@ -161,6 +172,10 @@ class HandOff:
             self._end(delivery, error)
         else:
             self._end(delivery, None)
+
+    def _make_dead_letter(self, call: Call) -> None:
+        make_dead_letter(self._worker.options.dead_letter, call)
+        self._end_loan()
 
     def _end(self, delivery: "_Delivery", error: BaseException | None) -> None:
         """Report the outcome of a call. After a success during a loan, start the next calls."""

@@ -10,6 +10,7 @@ from typing import Any, cast
 
 import pykka
 
+from redpaxos.consumers.calls import Call
 from redpaxos.decisions import Decision
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.values import Entry
@@ -42,6 +43,18 @@ def check_handler(handler: object) -> None:
         raise RejectedError(f"the handler must be a function, found {type(handler).__name__}")
 
 
+def check_dead_letter(function: object, *, can_await: bool) -> None:
+    """Raise RejectedError unless the function can take a dead letter, and reports the outcome."""
+    if isinstance(getattr(function, "__self__", None), pykka.ActorRef):
+        raise RejectedError("dead_letter gets two arguments: pass a function, or a method of the actor's proxy")
+    try:
+        check_handler(function)
+    except RejectedError as error:
+        raise RejectedError(f"dead_letter is checked like a handler: {error}") from None
+    if inspect.iscoroutinefunction(function) and not can_await:
+        raise RejectedError("dead_letter must be awaited: use redpaxos.asyncio, or pass a plain function")
+
+
 class ActorAnswer:
     """The future of a call to a known actor. Pykka never completes that future if the call raises SystemExit."""
 
@@ -64,14 +77,14 @@ class ActorAnswer:
                 raise pykka.ActorDeadError(f"{self._actor} stopped while handling the message")
 
 
-def watching_actor(handler: Any) -> Callable[[Any], object]:
+def watching_actor(handler: Any) -> Callable[..., object]:
     """Make an actor's ask(), or a method of its proxy, return an ActorAnswer. Return any other handler unchanged."""
     if getattr(handler, "__func__", None) is pykka.ActorRef.ask:
         return lambda argument: ActorAnswer(handler.__self__, handler(argument, block=False))
     method = handler.func if isinstance(handler, partial) else handler
     if type(method) is pykka.CallableProxy:
-        return lambda argument: ActorAnswer(method.actor_ref, handler(argument))
-    return cast("Callable[[Any], object]", handler)
+        return lambda *arguments: ActorAnswer(method.actor_ref, handler(*arguments))
+    return cast("Callable[..., object]", handler)
 
 
 def waiter_of(result: object) -> Callable[[], object] | None:
@@ -103,6 +116,21 @@ def await_result(result: object) -> None:
 def to_batch(entries: list[Entry]) -> list[Decision]:
     """Return the argument of a handler of batches."""
     return [to_decision(entry, mine=False) for entry in entries]
+
+
+def start_dead_letter(function: object, call: Call) -> object:
+    """Pass a call's entry and cause to the function `dead_letter`, and return a result like a handler's."""
+    return watching_actor(function)(to_decision(call.entries[0], mine=False), call.cause)
+
+
+def make_dead_letter(function: object, call: Call) -> None:
+    """Make a call of the function `dead_letter` on this thread."""
+    try:
+        await_result(start_dead_letter(function, call))
+    except BaseException as error:
+        call.end(error, is_fatal(error))
+    else:
+        call.end()
 
 
 def blocking_call(handler: Callable[[Any], object], *, is_batch: bool) -> Callable[[list[Entry]], None]:

@@ -1,9 +1,11 @@
 """What a worker is to do: the checked arguments of run(), and the consumer that they apply to."""
 
+from collections.abc import Callable
 from datetime import timedelta
-from typing import NamedTuple, TypedDict
+from typing import Any, NamedTuple, TypeAlias, TypedDict
 
 from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.decisions import Decision
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.machines.kv.consumers import StoredConsumer
 from redpaxos.rpc.arguments import check_type, checked_number, checked_stream
@@ -13,6 +15,9 @@ from redpaxos.rpc.selection_reader import SelectionReader
 
 RUNNING_COUNT = 1000
 """The most entries in a worker's running calls."""
+
+DeadLetter: TypeAlias = Callable[[Decision, Any], object]
+"""Gets an entry that has failed for the last time, and its exception."""
 
 
 class RunArguments(TypedDict, total=False):
@@ -26,6 +31,7 @@ class RunArguments(TypedDict, total=False):
     time_limit: float | timedelta | None
     max_calls: int | None
     retry_parked: float | timedelta | None
+    dead_letter: DeadLetter | None
     fail_fast: bool
 
 
@@ -43,6 +49,7 @@ class Options(NamedTuple):
     retry_seconds: float
     fail_fast: bool
     abandons: bool  # Whether the worker enforces the time limit, because nothing can interrupt its calls.
+    dead_letter: DeadLetter | None = None
 
     @property
     def needs_threads(self) -> bool:
@@ -66,6 +73,7 @@ def checked_options(
     time_limit: float | timedelta | None = None,
     max_calls: int | None = None,
     retry_parked: float | timedelta | None = None,
+    dead_letter: DeadLetter | None = None,
     fail_fast: bool = False,
     can_interrupt: bool,
 ) -> Options:
@@ -73,6 +81,10 @@ def checked_options(
     check_type("attempts", attempts, int)
     checked_number("attempts", attempts, lowest=1)
     check_type("fail_fast", fail_fast, bool)
+    if dead_letter is not None:
+        from redpaxos.consumers.handlers import check_dead_letter  # Other clients need not import Pykka.
+
+        check_dead_letter(dead_letter, can_await=can_interrupt)
     options = Options(
         prefix="" if prefix == "" else checked_stream(prefix, "prefix"),
         from_revision=checked_number("from_revision", from_revision, lowest=1) or 0,
@@ -85,6 +97,7 @@ def checked_options(
         retry_seconds=_optional_seconds("retry_parked", retry_parked),
         fail_fast=fail_fast,
         abandons=time_limit is not None and not can_interrupt,
+        dead_letter=dead_letter,
     )
     if (product := (concurrency or 1) * (batch or 1)) > RUNNING_COUNT:
         raise RejectedError(f"concurrency times batch must be at most {RUNNING_COUNT}, found {product}")
@@ -121,7 +134,11 @@ class Job(NamedTuple):
         stored, revision = self.keys.read(timeout)
         if stored.record.prefix != self.options.prefix:
             problem = f"consumer {stored.name!r} has the prefix {stored.record.prefix!r}, not {self.options.prefix!r}"
-            raise RejectedError(f"{problem}: use another name, or delete the consumer")
+            position = stored.record.next_revision
+            raise RejectedError(
+                f"{problem}: to continue from its present position, use another name with from_revision={position} "
+                f"(--from {position}), and then delete this consumer"
+            )
         return stored, revision
 
     def new_reader(self) -> SelectionReader:

@@ -22,10 +22,15 @@ IsGone = Callable[[int], bool]
 
 def is_value_gone(reader: SelectionReader, revision: int) -> bool:
     """Return whether an entry is erased or trimmed."""
+    return is_erased(reader, revision, if_trimmed=True)
+
+
+def is_erased(reader: SelectionReader, revision: int, *, if_trimmed: bool = False) -> bool:
+    """Return whether an entry is erased."""
     try:
         return any(entry.value == ERASED for entry in reader.log(revision, prefix="", since=0, limit=1, follow=False))
     except TrimmedError:
-        return True
+        return if_trimmed
 
 
 def redact(parked: Straggler, is_gone: IsGone) -> bool:
@@ -39,19 +44,21 @@ def redact(parked: Straggler, is_gone: IsGone) -> bool:
 
 
 def redact_consumers(store: KeyValueStore, is_gone: IsGone, timeout: float, *, rewrites_all: bool) -> bool:
-    """Redact the errors of all consumers, each within `timeout` seconds. Return whether there is any consumer."""
+    """Redact the errors of all consumers, with `timeout` for each one's writes. Return whether there is any."""
     consumers = stored_consumers(store, timeout)
     for stored in consumers:
-        _redact_consumer(store, stored, is_gone, TimeBudget(timeout), must_write=rewrites_all)
+        _redact_consumer(store, stored, is_gone, timeout, must_write=rewrites_all)
     return bool(consumers)
 
 
 def _redact_consumer(
-    store: KeyValueStore, stored: StoredConsumer, is_gone: IsGone, budget: TimeBudget, *, must_write: bool
+    store: KeyValueStore, stored: StoredConsumer, is_gone: IsGone, timeout: float, *, must_write: bool
 ) -> None:
     keys = ConsumerKeys(store, stored.name)
+    budget = None
     while True:
         changed_count = sum(redact(parked, is_gone) for parked in stored.record.parked.values())
+        budget = budget or TimeBudget(timeout)  # It begins only now, because thousands of entries may have been read.
         if not (changed_count or must_write) or keys.write_record(stored, None, budget.left):
             return
         try:

@@ -7,7 +7,7 @@ from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Progress, Record, 
 from redpaxos.paxos.values import Entry
 
 STRAGGLER_COUNT = 100
-"""If more streams than this fail, the cause is probably general, and parking them would not help."""
+"""If more streams than this fail in a row, the cause is probably general, so no more are left to an operator."""
 
 
 class Share(NamedTuple):
@@ -104,16 +104,11 @@ def waits_at(record: Record, token: int, entry: Entry) -> bool:
     return record.shards[shard_of(entry.stream)].owner == token and position_of(record, entry.stream) == entry.revision
 
 
-def park(record: Record, token: int, entry: Entry, error: str) -> bool:
-    """Park a stream at this entry if possible, and return whether that was done."""
+def park(record: Record, entry: Entry, error: str) -> None:
+    """Park a stream at the entry at which it waits."""
     shard = record.shards[shard_of(entry.stream)]
-    if not waits_at(record, token, entry):
-        return False
-    if len(record.parked.keys() - {entry.stream}) >= STRAGGLER_COUNT:
-        return False
     record.stragglers[entry.stream] = Straggler(entry.revision, error)
     if shard.calling == entry.revision:
         shard.calling = 0
     if shard.suspect == entry.revision:
         shard.death_count = 0  # A retry gets all attempts again.
-    return True

@@ -16,12 +16,14 @@ from redpaxos.support.extras import Extensible, extra_property, extras_of, with_
 class ParkedStream(Struct, frozen=True):
     """A stream that waits at a failed entry. `error` has the exception's type and message, cut to 200 characters.
 
-    Erasing the entry replaces the message with `<erased>`, and so does a wipe after a trim.
+    Once 100 streams are parked, further errors are cut to 40 bytes. Erasing the entry replaces the message with
+    `<erased>`, and so does a wipe after a trim.
 
-    To give up on all such entries::
+    To give up on the entries with one kind of error::
 
         for parked in consumer.status().parked:
-            consumer.skip(parked.revision)
+            if parked.error.startswith("KeyError"):
+                consumer.skip(parked.revision)
     """
 
     stream: str
@@ -36,7 +38,7 @@ class ConsumerStatus(Extensible, frozen=True):
     - `lag` is the number of revisions that it has yet to pass, ignoring parked streams. That includes the entries of
       other prefixes, which an idle worker passes within 10 seconds.
     - `workers` has HOST:PID for each worker, and `parked` is ordered by revision.
-    - `trimmed` is a property, and not a field of the struct.
+    - `trimmed` and `blocked` are properties, and not fields of the struct.
 
     >>> cluster.consumer("audit").run(print, follow=False)
     >>> [(status.name, status.lag) for status in cluster.consumers()]
@@ -55,6 +57,11 @@ class ConsumerStatus(Extensible, frozen=True):
         """Return whether a trim has removed entries that the consumer needs. seek() lets it continue without them."""
         return bool(extras_of(self).get("trimmed"))
 
+    @extra_property
+    def blocked(self) -> bool:
+        """Return whether a worker handles no new entries, because it cannot park more streams."""
+        return bool(extras_of(self).get("blocked"))
+
 
 def status_of(stored: StoredConsumer, first_revision: int, end_revision: int) -> ConsumerStatus:
     """Return a consumer's status in a log with these bounds. The start must be read before the consumer."""
@@ -65,7 +72,9 @@ def status_of(stored: StoredConsumer, first_revision: int, end_revision: int) ->
     lag = record.lag(end_revision)
     is_trimmed = record.next_revision < first_revision and not record.seeks_start
     status = ConsumerStatus(stored.name, record.prefix, record.next_revision, lag, workers, parked)
-    return with_extras(status, {"trimmed": True}) if is_trimmed else status
+    flags = {"trimmed": is_trimmed, "blocked": stored.blocked_count > 0}
+    extras = {name: True for name, is_set in flags.items() if is_set}
+    return with_extras(status, extras) if extras else status
 
 
 def all_statuses(store: KeyValueStore, log_reader: LogReader, timeout: float) -> list[ConsumerStatus]:

@@ -66,6 +66,9 @@ class Record(Struct, array_like=True):
     stragglers: dict[str, Straggler] = {}
     # Whether the first worker has yet to move all positions to the start of the log.
     seeks_start: bool = False
+    # The tokens of the workers that a limit on parked streams has stopped. Older writers drop this field, and those
+    # workers then set it again.
+    blocked: list[int] = []
 
     @property
     def parked(self) -> dict[str, Straggler]:
@@ -110,6 +113,11 @@ class StoredConsumer(NamedTuple):
     revision: int  # That of the record's key.
     workers: dict[int, str]  # The holder of each claim, by token, oldest first.
     progress_owners: frozenset[int]
+
+    @property
+    def blocked_count(self) -> int:
+        """How many of the present workers a limit on parked streams has stopped."""
+        return len(self.workers.keys() & self.record.blocked)
 
 
 _decode_record = msgspec.msgpack.Decoder(Record).decode

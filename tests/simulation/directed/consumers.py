@@ -106,7 +106,7 @@ class _Workers:
 
 def _simulate(seed, script):
     run = DirectedSimulation(quiet_plan(seed, ONE_NODE), script)
-    modules = ("membership", "scheduler", "waiting")
+    modules = ("membership", "parking", "scheduler", "streaks", "waiting")
     stand_ins = (
         *((f"redpaxos.consumers.{module}", "monotonic", lambda: run.world.now) for module in modules),
         ("redpaxos.consumers.threads", "queue", SimpleNamespace(SimpleQueue=partial(VirtualQueue, run.world))),
