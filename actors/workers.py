@@ -15,12 +15,12 @@ from typing import Any, TypedDict
 
 import pykka
 
-from redpaxos.actors import failures
 from redpaxos.actors.runtime import Runtime
 from redpaxos.client import thread_of
 from redpaxos.consumers.actor_worker import ActorWorker, await_commits
 from redpaxos.consumers.handlers import CHECK_SECONDS
 from redpaxos.consumers.job import Options
+from redpaxos.support.actor_failures import Failure, actor_of, notify
 from redpaxos.support.threads import start_thread
 
 _log = logging.getLogger("redpaxos")
@@ -98,7 +98,7 @@ class Workers:
         """Return whether this is the thread of a running receiver, which must not wait for its own call to end."""
         urns = {each.receiver.actor_urn for each in self._workers if each.receiver.is_alive()}
         frames = traceback.walk_stack(inspect.currentframe()) if urns else ()
-        return any(actor.actor_urn in urns for frame, _ in frames if (actor := failures.actor_of(frame)) is not None)
+        return any(actor.actor_urn in urns for frame, _ in frames if (actor := actor_of(frame)) is not None)
 
     def report(self, has_leader: bool) -> dict[str, Any]:
         """Return the status fields for workers that are starting or stuck. This does not block."""
@@ -148,4 +148,4 @@ class Workers:
 def _report_failure(receiver: pykka.ActorRef[Any], seconds: float, error: BaseException | None) -> None:
     """Show a failed call to the pytest plugin, which learns of a dead actor from Pykka."""
     if error is not None and not isinstance(error, pykka.ActorDeadError):
-        failures.notify(failures.Failure(receiver, error, is_fatal=False))
+        notify(Failure(receiver, error, is_fatal=False))

@@ -1,13 +1,14 @@
 """Utilities for every layer.
 
-durations     converts a timedelta to seconds
-extras        gives a released struct further attributes, without changing its fields
-former_paths  keeps the former names of modules importable
-imports       imports many modules without collecting garbage
-probes        a small HTTP server for probes and metrics
-schemes       tells the URLs of Redis from those of other brokers
-signatures    inspects a user's function without failing on its annotations
-stacks        says where a thread is blocked
-text          decodes, parses and safely displays user-provided text
-threads       creates the library's threads, none of which keeps running in a forked child
+actor_failures  observes the exceptions of all Pykka actors
+durations       converts a timedelta to seconds
+extras          gives a released struct further attributes, without changing its fields
+former_paths    keeps the former names of modules importable
+imports         imports many modules without collecting garbage
+probes          a small HTTP server for probes and metrics
+schemes         tells the URLs of Redis from those of other brokers
+signatures      inspects a user's function without failing on its annotations
+stacks          says where a thread is blocked
+text            decodes, parses and safely displays user-provided text
+threads         creates the library's threads, none of which keeps running in a forked child
 """

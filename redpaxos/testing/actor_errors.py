@@ -8,7 +8,7 @@ from contextlib import ExitStack
 
 import pytest
 
-from redpaxos.actors.failures import Failure, observing
+from redpaxos.support.actor_failures import Failure, observing
 
 _SHOWN_COUNT = 10
 

@@ -4,7 +4,6 @@ import json
 import os
 import secrets
 import signal
-import sys
 from contextlib import ExitStack
 from functools import partial
 
@@ -12,33 +11,13 @@ import pytest
 
 from redpaxos import connect
 from redpaxos.cli import cli
-from redpaxos.cli.demo.redis_server import start_child
 from tests.helpers.cluster import eventually
-from tests.helpers.command_line import DEADLINE_SECONDS, NodeProcess, Output
-from tests.helpers.forks import Fork
+from tests.helpers.command_line import DEADLINE_SECONDS, Command
 from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 
 OWN = "tests.cli.own_actors"
-
-
-class Command(NodeProcess):
-    """Any command as a process. Its standard output is read only if `is_read`."""
-
-    def __init__(self, words, held, *, is_fork=True, is_read=True):
-        # With -P, the current directory is not on the path, as with the installed program.
-        program = [sys.executable, "-P", "-m", "redpaxos", *words]
-        start = partial(Fork, words) if is_fork else partial(start_child, program)
-        (out, to_out), (log, to_log) = os.pipe(), os.pipe()
-        self.process = start(to_out, errors=to_log)
-        os.close(to_out)
-        os.close(to_log)
-        self.pipe = os.fdopen(out, "rb")
-        self.log = Output(os.fdopen(log, "rb"))
-        self.out = Output(self.pipe) if is_read else self.log
-        held.callback(self.pipe.close)
-        held.callback(self.end, signal.SIGKILL)
 
 
 @pytest.fixture
@@ -273,6 +252,7 @@ def application(run, tmp_path):
     ("code", "cause"),
     [
         ({"on_start": "1 / 0"}, "ZeroDivisionError"),
+        ({"on_start": "sys.exit('no database')"}, "SystemExit: no database"),
         ({"on_start": "1 / 0", "setup": "logging.config.dictConfig({'version': 1})"}, "ZeroDivisionError"),
         ({"on_start": "1 / 0", "setup": "logging.basicConfig(filename='log', force=True)"}, "ZeroDivisionError"),
         ({"on_receive": "sys.exit('no database')", "setup": "logging.disable()"}, "SystemExit: no database"),

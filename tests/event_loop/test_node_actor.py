@@ -132,6 +132,7 @@ def test_only_the_actors_their_command_and_the_handlers_of_consumers_import_pykk
         ACTOR,
         *CALLERS,
         ROOT / "redpaxos/cli/demo/application.py",
+        ROOT / "redpaxos/support/actor_failures.py",
     }
     assert {
         file for file in importers if file.parent not in (TEXTBOOK, ROOT / "redpaxos/cli/actor_process")

@@ -101,6 +101,24 @@ class NodeProcess:
         return self.log.read_text().strip().splitlines()[-1]
 
 
+class Command(NodeProcess):
+    """Any command as a process. Its standard output is read only if `is_read`."""
+
+    def __init__(self, words, held, *, is_fork=True, is_read=True):
+        # With -P, the current directory is not on the path, as with the installed program.
+        program = [sys.executable, "-P", "-m", "redpaxos", *words]
+        start = partial(Fork, words) if is_fork else partial(start_child, program)
+        (out, to_out), (log, to_log) = os.pipe(), os.pipe()
+        self.process = start(to_out, errors=to_log)
+        os.close(to_out)
+        os.close(to_log)
+        self.pipe = os.fdopen(out, "rb")
+        self.log = Output(os.fdopen(log, "rb"))
+        self.out = Output(self.pipe) if is_read else self.log
+        held.callback(self.pipe.close)
+        held.callback(self.end, signal.SIGKILL)
+
+
 StartNode = Callable[..., NodeProcess]
 
 

@@ -1,8 +1,17 @@
-"""The process of `redpaxos actor run`.
+"""The processes of `redpaxos actor run` and `redpaxos consumer run --handler`.
 
-process   starts the actor, waits for a signal or a failure, and shuts down
-loading   imports the actor's class, and reports the errors of a user's code
-causes    says why the process fails, however that code has configured logging
-network   gives the actor the command's options, and starts its node only after its constructor
-stopping  stops all Pykka actors and the process, even if some of them hang
+Both
+    base        handles signals, and shuts down
+    loading     imports a user's code, and reports its errors
+    causes      says why the process fails, however that code has configured logging
+    stopping    stops all Pykka actors and the process, even if some of them hang
+
+`actor run`
+    process     starts the actor, and waits for a signal or a failure
+    network     gives the actor the command's options, and starts its node only after its constructor
+
+`consumer run --handler`
+    worker      starts the actors, a client and a worker, and waits for a signal or a failure
+    handlers    checks the actor class, or creates one for a function
+    monitoring  the probes and the metrics
 """

@@ -1,16 +1,17 @@
 """Say why the process fails, however the user's code has configured logging."""
 
 import logging
+import threading
 from collections import deque
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
-from traceback import format_exception_only
+from traceback import format_exception_only, walk_tb
 from types import TracebackType
-from typing import Any
+from typing import Any, cast
 
 import pykka
 
-from redpaxos.actors.failures import Failure, observing
+from redpaxos.support.actor_failures import Failure, actor_of, observing
 
 _log = logging.getLogger("redpaxos")
 
@@ -38,6 +39,22 @@ class Causes:
             while self._unshown:
                 self._handler.handle(self._unshown.popleft())
             raise
+
+    def watch_exits(self) -> None:
+        """Count sys.exit() in on_start() as a failure. It ends the thread silently, and Pykka calls the actor alive."""
+        former_hook = threading.excepthook
+
+        def note_exit(ended: threading.ExceptHookArgs) -> None:
+            error = ended.exc_value
+            actor = next(filter(None, (actor_of(frame) for frame, _ in walk_tb(ended.exc_traceback))), None)
+            is_exit = error is not None and not isinstance(error, Exception)
+            if is_exit and actor is not None and not actor.actor_stopped.is_set():
+                self._note(Failure(actor.actor_ref, cast(BaseException, error), is_fatal=True))
+                pykka.ActorRegistry.unregister(actor.actor_ref)
+                actor.actor_stopped.set()
+            former_hook(ended)
+
+        threading.excepthook = note_exit
 
     def _note(self, failure: Failure) -> None:
         """Remember an exception that has stopped an actor."""

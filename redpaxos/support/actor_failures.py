@@ -1,4 +1,4 @@
-"""Observe the exceptions of all Pykka actors, for the pytest plugin and for `redpaxos actor run`.
+"""Observe the exceptions of all Pykka actors, for the pytest plugin and for the commands that run actors.
 
 Pykka only logs them. A program can turn that log off, and it lacks the traceback of a sys.exit() or pytest.fail(). But
 Pykka calls one of two public methods while it handles any such exception. The first observer wraps these methods,

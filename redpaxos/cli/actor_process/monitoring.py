@@ -1,0 +1,104 @@
+"""Serve the probes and the metrics of `consumer run --handler`."""
+
+import logging
+import threading
+from bisect import bisect_left
+from collections.abc import Callable, Iterator
+from http import HTTPStatus
+from itertools import accumulate
+from typing import TYPE_CHECKING, Any, cast
+
+from redpaxos.support.probes import METRICS_TYPE, Answer, verdict
+
+if TYPE_CHECKING:
+    from prometheus_client import Metric
+
+PREFIX = "redpaxos_worker_"
+# The type, the further label and the meaning of each metric. All have the labels `cluster` and `consumer`.
+METRICS = {
+    "ready": ("gauge", "", "1 if /ready succeeds."),
+    "stuck": ("gauge", "", "1 if every actor hangs in an abandoned call, so that /live fails."),
+    "calls_total": ("counter", "", "Calls of the handler that have ended. A batch is one call."),
+    "failures_total": ("counter", "", "Calls of the handler that have failed."),
+    "call_seconds": ("histogram", "", "Duration of the handler's calls."),
+}
+_BUCKET_SECONDS = (0.001, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 30.0, 60.0, 300.0)
+# How long a scrape waits for the previous one.
+_SCRAPE_SECONDS = 2.0
+
+_log = logging.getLogger("redpaxos")
+
+
+class WorkerMonitor:
+    """Counts a worker's calls, and answers its HTTP requests.
+
+    Only a scrape imports prometheus_client, because the user's module may first set that library's variables.
+    """
+
+    def __init__(
+        self, cluster: str, consumer: str, why_not_live: Callable[[], str], why_not_ready: Callable[[], str]
+    ) -> None:
+        self._labels = {"cluster": cluster, "consumer": consumer}
+        self._why_not_live = why_not_live
+        self._why_not_ready = why_not_ready
+        self._counting = threading.Lock()
+        self._bucket_counts = [0] * (len(_BUCKET_SECONDS) + 1)
+        self._failure_count = 0
+        self._sum_seconds = 0.0
+        # A user's collector that hangs must not take all connections, which the probes need too.
+        self._scraping = threading.Lock()
+
+    def note_call(self, seconds: float, error: BaseException | None) -> None:
+        """Count a call that has ended, on any thread."""
+        with self._counting:
+            self._bucket_counts[bisect_left(_BUCKET_SECONDS, seconds)] += 1
+            self._failure_count += error is not None
+            self._sum_seconds += seconds
+
+    def answer(self, path: str) -> Answer:
+        """Return the response for a path."""
+        match path:
+            case "/live":
+                return verdict(self._why_not_live())
+            case "/ready":
+                return verdict(self._why_not_ready())
+            case "/metrics":
+                return self._scrape()
+            case _:
+                return HTTPStatus.NOT_FOUND, "text/plain", b"there are /metrics, /live and /ready\n"
+
+    def collect(self) -> "Iterator[Metric]":
+        """Yield the worker's own metrics, as a collector of prometheus_client does."""
+        from prometheus_client import Metric
+
+        with self._counting:
+            counts = list(accumulate(self._bucket_counts))
+            values = {"calls_total": counts[-1], "failures_total": self._failure_count}
+            sum_seconds = self._sum_seconds
+        values |= {"ready": not self._why_not_ready(), "stuck": bool(self._why_not_live())}
+        for name, (kind, _, text) in METRICS.items():
+            metric = Metric(PREFIX + name.removesuffix("_total"), text, kind)
+            if kind == "histogram":
+                for bound, count in zip((*_BUCKET_SECONDS, "+Inf"), counts, strict=True):
+                    metric.add_sample(f"{metric.name}_bucket", self._labels | {"le": str(bound)}, count)
+                metric.add_sample(f"{metric.name}_count", self._labels, counts[-1])
+                metric.add_sample(f"{metric.name}_sum", self._labels, sum_seconds)
+            else:
+                metric.add_sample(PREFIX + name, self._labels, values[name])
+            yield metric
+
+    def _scrape(self) -> Answer:
+        from prometheus_client import REGISTRY, generate_latest
+
+        content = generate_latest(cast(Any, self))
+        line = "/metrics lacks the application's metrics, because a collector %s"
+        if not self._scraping.acquire(timeout=_SCRAPE_SECONDS):
+            _log.warning(line, "is still busy with an earlier request")
+            return HTTPStatus.OK, METRICS_TYPE, content
+        try:
+            content += generate_latest(REGISTRY)
+        except Exception:
+            _log.warning(line, "has failed", exc_info=True)
+        finally:
+            self._scraping.release()
+        return HTTPStatus.OK, METRICS_TYPE, content

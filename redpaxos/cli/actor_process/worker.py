@@ -1,0 +1,188 @@
+"""The process of `consumer run --handler`: a client whose worker calls the user's actors."""
+
+import logging
+import time
+from contextlib import ExitStack, closing, suppress
+from functools import partial
+from typing import Any, NamedTuple
+
+import pykka
+
+from redpaxos.channels.names import check_name
+from redpaxos.cli import foreground
+from redpaxos.cli.actor_process.base import GRACE_SECONDS, Process
+from redpaxos.cli.actor_process.handlers import load_handler
+from redpaxos.cli.actor_process.loading import construction_error
+from redpaxos.cli.actor_process.monitoring import WorkerMonitor
+from redpaxos.cli.actor_process.stopping import stop_actors
+from redpaxos.cli.options import Cluster
+from redpaxos.cli.output import print_result
+from redpaxos.client import Client
+from redpaxos.config.options import secret_in
+from redpaxos.consumers.actor_worker import ActorWorker, await_commits
+from redpaxos.consumers.handlers import UnusableHandlerError
+from redpaxos.consumers.job import Options
+from redpaxos.errors import NodeFailedError, RejectedError
+from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.storage.guard import NOT_INHERITED
+from redpaxos.support.probes import ProbeServer
+from redpaxos.support.threads import start_thread
+from redpaxos.transport.base import TransportDownError
+from redpaxos.transport.open import find_servers, open_transport
+
+_log = logging.getLogger("redpaxos")
+
+# How often to check for a signal, and for an idle actor that has stopped.
+_CHECK_SECONDS = 0.2
+
+
+class WorkerArguments(NamedTuple):
+    """What the command line says about a worker."""
+
+    cluster: Cluster
+    consumer: str
+    options: Options  # There are `max_calls` actors.
+    ttl: float
+    timeout: float
+    http: str
+
+
+class WorkerProcess(Process):
+    """One run of `redpaxos consumer run --handler`."""
+
+    def __init__(self, arguments: WorkerArguments, stop_seconds: float, handler: logging.Handler) -> None:
+        super().__init__(f"worker of consumer {arguments.consumer}", stop_seconds, handler)
+        self._arguments = arguments
+        self._receivers: list[pykka.ActorRef[Any]] = []
+        self._client: Client | None = None
+        self._worker: ActorWorker | None = None
+        self._errors: list[Exception] = []  # What has ended the worker.
+        self._monitor = WorkerMonitor(
+            arguments.cluster.name, arguments.consumer, self._why_not_live, self._why_not_ready
+        )
+        check_name("cluster", arguments.cluster.name)
+        self._secret = secret_in(arguments.cluster._asdict())
+
+    @property
+    def _is_constructed(self) -> bool:
+        return len(self._receivers) == self._arguments.options.max_calls
+
+    def _serve(self, path: str, *, as_json: bool) -> None:
+        arguments = self._arguments
+        if arguments.http:
+            self._listen(arguments.http)  # /live answers even during a slow import.
+        self._start_receivers(path)
+        self._client = self._connect()
+        if self._client is None:
+            return
+        consumer = self._client.consumer(arguments.consumer, ttl=arguments.ttl)
+        self._worker = ActorWorker(
+            consumer,
+            self._receivers,
+            arguments.options,
+            self._errors.append,
+            on_call=self._monitor.note_call if arguments.http else None,
+            on_ready=partial(self._print_up, as_json=as_json),
+        )
+        while self._worker.thread.is_alive() and self._is_wanted():
+            self._worker.thread.join(_CHECK_SECONDS)
+        if self._errors:
+            error = self._errors[0]
+            if isinstance(error, UnusableHandlerError):
+                raise ConfigurationError(f"{path} cannot be used: {error}")
+            if isinstance(error, pykka.ActorDeadError):
+                self._causes.log(f"{path} needs an actor that has stopped", error, error.__traceback__)
+                raise NodeFailedError(f"{self._title} has stopped, because an actor has stopped: {error}")
+            raise error
+        if self._is_wanted() and consumer.status().parked:
+            raise RejectedError(f"consumer {consumer.name!r} has parked streams: see `redpaxos consumer ls`")
+
+    def _listen(self, address: str) -> None:
+        """Serve the probes until the process exits."""
+        host, _, port = address.rpartition(":")
+        if not (host and port.isdecimal()):
+            raise ConfigurationError(f"--http: {address!r} is not HOST:PORT, such as 127.0.0.1:9400")
+        try:
+            server = ProbeServer(host.strip("[]"), int(port), self._monitor.answer)
+        except (OSError, OverflowError, TypeError) as error:  # The last two are for an invalid port or host.
+            raise ConfigurationError(f"--http: cannot listen on {address}: {error}") from error
+        NOT_INHERITED.add(server.fileno())
+        server.start()
+        line = "%s serves http://%s:%d/metrics"
+        _log.info(line, self._title, host, server.server_address[1], extra={"event": "serving"})
+
+    def _start_receivers(self, path: str) -> None:
+        foreground.finalize_at_exit()
+        kind = load_handler(path, self._causes)
+        self._handle_signals()
+        find_servers(self._arguments.cluster.servers)  # An invalid URL starts no actor.
+        while not self._is_constructed and self._is_wanted():
+            try:
+                self._receivers.append(kind.start())
+            except (Exception, SystemExit) as error:
+                advice = "its constructor must need no arguments, and must call super().__init__()"
+                raise construction_error(path, error, advice, self._causes) from None
+            self._handle_signals()
+
+    def _connect(self) -> Client | None:
+        """Wait for Redis, whose transport logs why it is unreachable. Return None if the process is to stop first."""
+        cluster = self._arguments.cluster
+        while self._is_wanted():
+            with suppress(TransportDownError), ExitStack() as undo:
+                transport = undo.enter_context(closing(open_transport(cluster.servers)))
+                if foreground.await_connection(transport, self._is_wanted):
+                    timeout = self._arguments.timeout
+                    client = Client(
+                        transport, cluster.name, secret=self._secret, timeout=timeout, cluster_id=cluster.id
+                    )
+                    undo.pop_all()
+                    return client
+            self._signalled.wait(_CHECK_SECONDS)
+        return None
+
+    def _is_wanted(self) -> bool:
+        return not self._signalled.is_set() and all(each.is_alive() for each in self._receivers)
+
+    def _print_up(self, *, as_json: bool) -> None:
+        cluster = self._arguments.cluster.name
+        record = {"consumer": self._arguments.consumer, "cluster": cluster, "event": "up"}
+        with suppress(OSError):
+            print_result(record, f"{self._title} of cluster {cluster} is up", as_json=as_json)
+
+    def _why_not_live(self) -> str:
+        return "" if self._worker is None else self._worker.stuck
+
+    def _why_not_ready(self) -> str:
+        if self._shutting_down.is_set() or not self._is_wanted():
+            return "the worker is stopping"
+        if not self._is_constructed:
+            return "the handler is starting"
+        if self._worker is None:
+            return "the worker is connecting"
+        if stuck := self._worker.stuck:
+            return stuck
+        return "" if self._worker.is_ready else "the worker has not joined: it waits for its actors or for the cluster"
+
+    def _note_signal(self) -> None:
+        super()._note_signal()
+        if self._worker is not None:
+            self._worker.stop()
+
+    def _stop(self, deadline: float) -> Exception | None:
+        worker = self._worker
+        if worker is not None:
+            worker.stop()
+            # The calls may take all the time. In an outage, the commit leaves some to the hooks.
+            leave = partial(await_commits, [worker], self._title, lambda: deadline - 2 * GRACE_SECONDS)
+            start_thread("redpaxos-leave", leave).join(deadline - time.monotonic())
+        ended = [each for each in self._receivers if not each.is_alive()]
+        cause = self._causes.describe(ended, self._arguments.consumer) if ended else ""
+        stop_actors(self._receivers, max(deadline, time.monotonic() + GRACE_SECONDS))
+        # Closing frees the worker's streams, which no other worker may take while a call still runs.
+        if self._client is not None and not (worker and worker.is_calling):
+            start_thread("redpaxos-close", self._client.close).join(GRACE_SECONDS)
+        if worker is not None and worker.thread.is_alive():
+            _log.warning(
+                "%s exits before it has left, so entries may repeat", self._title, extra={"event": "stop_timeout"}
+            )
+        return NodeFailedError(f"{self._title} has stopped, because {cause}") if cause else None
