@@ -29,6 +29,7 @@ class ElectionResponder:
 
     def __init__(self, context: NodeContext, acceptor: Acceptor) -> None:
         self._settings = context.settings
+        self._recent_milliseconds = context.recent_leader_milliseconds
         self._time = context.time
         self._is_receiving = context.is_receiving
         self._acceptor = acceptor
@@ -43,6 +44,8 @@ class ElectionResponder:
         self._chosen_through = 0
         # The highest ballot whose owner has resigned.
         self._resigned = ZERO
+        # When each `value_bytes` was last stated in a heartbeat, in milliseconds.
+        self._limits_heard_at: dict[int, int] = {}
 
     def handle(self, source: str, message: ElectionResponderMessage) -> Effects:
         """Respond to a leader's heartbeat or to a candidate's pre-vote."""
@@ -72,6 +75,8 @@ class ElectionResponder:
         """Record a heartbeat and respond if requested, unless its sender has resigned or been superseded."""
         # Even an outdated leader is right about which slots are chosen.
         self._chosen_through = max(self._chosen_through, message.chosen_through)
+        if message.value_bytes:
+            self._limits_heard_at[message.value_bytes] = self._time.milliseconds
         is_outdated = message.ballot < self.highest or message.ballot <= self._resigned
         if is_outdated or message.ballot.node != source:
             return NOTHING
@@ -111,4 +116,9 @@ class ElectionResponder:
         # while no node leads, because it may have to learn the log before any node can.
         chosen_through = max(self._chosen_through, self._acceptor.votes.chosen_through)
         now = max(0, self._time.unix_milliseconds)  # A message has no negative numbers.
-        return ProbeReply(probe.number, self._has_leader, highest, chosen_through, self._priority, probe.probed_at, now)
+        # A limit expires only under a later leader, so the last leader's limit outlasts any outage.
+        since = max(self._limits_heard_at.values(), default=0) - self._recent_milliseconds
+        limit = min((limit for limit, at in self._limits_heard_at.items() if at >= since), default=0)
+        return ProbeReply(
+            probe.number, self._has_leader, highest, chosen_through, self._priority, probe.probed_at, now, limit
+        )

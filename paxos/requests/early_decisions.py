@@ -10,7 +10,6 @@ from collections import OrderedDict
 from zlib import crc32
 
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.headers import bare
 from redpaxos.paxos.values import Append, LogCommand
 
 _LIMIT_COUNT = 10_000
@@ -29,11 +28,13 @@ class EarlyDecisions:
         self.counts: OrderedDict[int, tuple[int, float]] = OrderedDict()
         # Until this time, the proposal of an evicted decision may still arrive.
         self._incomplete_until = -math.inf
+        # Whether a trim has hidden a decision whose proposal may be queued. The next expire() resets this.
+        self.has_gap = False
 
     @property
     def is_incomplete(self) -> bool:
-        """Whether a decision was evicted, so that take() may miss it."""
-        return self._time.milliseconds < self._incomplete_until
+        """Whether a decision was evicted or hidden, so that take() may miss it."""
+        return self.has_gap or self._time.milliseconds < self._incomplete_until
 
     def add(self, checksum: int) -> None:
         """Record a decision, and evict the oldest if there are too many."""
@@ -44,6 +45,7 @@ class EarlyDecisions:
 
     def expire(self) -> None:
         """Drop the decisions whose proposals have not arrived in time."""
+        self.has_gap = False
         while self.counts and next(iter(self.counts.values()))[1] <= self._time.milliseconds:
             self.counts.popitem(last=False)
 
@@ -68,5 +70,5 @@ def values_checksum(command: LogCommand) -> int:
 def refusal_checksum(append: Append) -> int:
     """Return the checksum for a refused append."""
     conditions = ascii((append.id, append.if_last_revision, append.after, append.parts))
-    values = map(bare, append.values) if append.id else append.values  # A retry may have other headers.
+    values = () if append.id else append.values  # A retry may have other headers, and a trimmed slot has no values.
     return crc32(conditions.encode(), crc32(b",".join(values)))

@@ -3,26 +3,25 @@
 Every proposer receives each published proposal, and keeps it in case the leader fails. So a node must neither propose
 a value that another leader may have refused for its size, nor finally refuse one that another leader may choose. Each
 leader therefore states its limit in its heartbeats. A node applies the lowest limit of the recent leaders, and its
-refusal is final only if they all had its own limit.
+refusal is final only if they all had its own limit. Acceptors repeat the lowest limit in their replies to a pre-vote,
+so that a successor knows it even if it has missed a whole term. They keep that limit only in memory.
 
 A leader counts as recent to itself only when its heartbeats come back. After a long pause it thus refuses nothing
 finally until it has read its messages, which include those of any successor.
 """
 
+from collections.abc import Callable
+
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.requests.command_checks import too_large
+from redpaxos.paxos.requests.verdicts import TooLarge
 from redpaxos.paxos.values import LogCommand
-
-# A leader is recent for this many timeouts, which is longer than a follower keeps a proposal that no leader takes.
-_RECENT_TIMEOUTS = 3
 
 
 def note_leader_limit(context: NodeContext, value_bytes: int) -> None:
     """Record a leader's limit. A leader before release 12 states none, which is 0."""
     if value_bytes:
-        settings = context.settings
-        seconds = _RECENT_TIMEOUTS * max(settings.request_timeout_seconds, settings.election_timeout_seconds)
-        context.leader_limits[value_bytes] = context.time.milliseconds + 1000 * seconds
+        context.leader_limits[value_bytes] = context.time.milliseconds + context.recent_leader_milliseconds
 
 
 def published_limit(context: NodeContext) -> int:
@@ -34,15 +33,15 @@ def published_limit(context: NodeContext) -> int:
     return lowest
 
 
-def size_refusal(context: NodeContext, command: LogCommand) -> str:
-    """Return the reason for refusing a published command that is too large, or an empty string."""
+def excess_of(
+    context: NodeContext, command: LogCommand, may_be_retry: Callable[[LogCommand], bool] = lambda command: False
+) -> TooLarge | None:
+    """Return the evidence against a published command that is too large, or None."""
     reason = too_large(command, published_limit(context))
-    return with_finality(context, reason) if reason else ""
+    return TooLarge(reason, is_limit_shared(context), may_be_retry(command)) if reason else None
 
 
-def with_finality(context: NodeContext, reason: str) -> str:
-    """Mark a refusal for size as unknown, unless every recent leader refuses the same sizes."""
+def is_limit_shared(context: NodeContext) -> bool:
+    """Return whether there was a recent leader, and every such leader refuses the same sizes as this node."""
     recent = [limit for limit, until in context.leader_limits.items() if context.time.milliseconds <= until]
-    if recent == [context.settings.value_bytes]:
-        return reason
-    return f"unknown: {reason}, but another proposer may have a higher value_bytes"
+    return recent == [context.settings.value_bytes]

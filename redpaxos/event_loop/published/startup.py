@@ -17,7 +17,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.published.parsing import TooEarlyError, TooLongError, check_size, parse_proposal
 from redpaxos.paxos.releases import FIRST_RELEASE
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
-from redpaxos.paxos.requests.command_checks import rejection_reason, too_large
+from redpaxos.paxos.requests.command_checks import too_large
 from redpaxos.paxos.requests.commands import CommandHandler
 
 
@@ -43,7 +43,7 @@ def needs_start(context: NodeContext, payload: bytes) -> bool:
         return isinstance(error, TooEarlyError | TooLongError)
     if command and too_large(command, context.settings.value_bytes):
         return True  # The leader may have a higher limit.
-    return group == LOG and not (command and rejection_reason(command, context.settings, allows_headers=True))
+    return group == LOG
 
 
 class FirstLeader:

@@ -5,7 +5,7 @@ import json
 import pytest
 
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, JsonCommands, Trimmed
+from redpaxos.paxos.messages.local import Chosen, Elected, JsonCommands, Trimmed
 from redpaxos.paxos.published.announcements import repetition
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.slots.batch import encode_batch
@@ -49,6 +49,7 @@ def test_the_rest_of_a_partly_trimmed_batch_does_not_answer_a_proposal_without_a
     store = empty_store()
     replica = Replica(LOG, store)
     handler = lone_command_handler(LOG, context(), store, replica.appender)
+    handler.handle("p1", Elected(FIRST, 0))
     proposal = Command("", b"7")
     handler.handle("p1", JsonCommands((proposal,), ("me",)))
     actions = (BLUE, Append("another", (b"7", b"7", b"7"), is_batch=True), proposal, Trim(trimmed_count + 1, 1))
