@@ -1,14 +1,15 @@
-"""Import and check the handler of `consumer run --handler`."""
+"""Import and check the handler and the function for dead letters of `consumer run --handler`."""
 
 import inspect
 from collections.abc import Callable
+from functools import partial
 from typing import Any, cast
 
 import pykka
 
 from redpaxos.cli.actor_process.causes import Causes
 from redpaxos.cli.actor_process.loading import load
-from redpaxos.consumers.handlers import check_handler
+from redpaxos.consumers.handlers import check_dead_letter, check_handler
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.support.signatures import signature_of
@@ -18,7 +19,7 @@ def load_handler(path: str, causes: Causes) -> type[pykka.Actor]:
     """Return the actor class MODULE:NAME, or a class that calls this function. Raises ConfigurationError."""
     found = load(path, causes)
     if not isinstance(found, type):
-        return _actor_class(path.partition(":")[2], checked_function(path, found, "entry"))
+        return _actor_class(path.partition(":")[2], _checked(path, found, check_handler, "entry"))
     if not issubclass(found, pykka.Actor):
         raise ConfigurationError(f"{path} is a class, but not a subclass of pykka.ThreadingActor")
     if any(base.__module__ == "redpaxos.actors.member" for base in found.__mro__):  # Importing it would load a node.
@@ -30,14 +31,22 @@ def load_handler(path: str, causes: Causes) -> type[pykka.Actor]:
     return found
 
 
-def checked_function(path: str, found: object, *arguments: str) -> Callable[..., object]:
+def load_dead_letter(path: str, causes: Causes) -> Callable[..., object]:
+    """Return the function MODULE:NAME. Raises ConfigurationError."""
+    found = load(path, causes)
+    if isinstance(found, type):
+        raise ConfigurationError(f"{path} is a class, but --dead-letter needs a function that takes (entry, error)")
+    return _checked(path, found, partial(check_dead_letter, can_await=False), "entry", "error")
+
+
+def _checked(path: str, found: object, check: Callable[[object], None], *arguments: str) -> Callable[..., object]:
     """Return a function that does its work when it is called with these arguments. Raises ConfigurationError."""
     if not callable(found):
         raise ConfigurationError(f"{path} cannot be called, because it is an instance of {type(found).__name__}")
     _require_blocking(path, found)
     _require_blocking(path, type(found).__call__)
     try:
-        check_handler(found)
+        check(found)
     except RejectedError as error:
         raise ConfigurationError(f"{path} cannot be used: {error}") from None
     try:

@@ -11,10 +11,11 @@ import pykka
 from redpaxos.channels.names import check_name
 from redpaxos.cli import foreground
 from redpaxos.cli.actor_process.base import GRACE_SECONDS, Process
-from redpaxos.cli.actor_process.handlers import load_handler
+from redpaxos.cli.actor_process.handlers import load_dead_letter, load_handler
 from redpaxos.cli.actor_process.loading import construction_error
 from redpaxos.cli.actor_process.monitoring import WorkerMonitor
 from redpaxos.cli.actor_process.stopping import stop_actors
+from redpaxos.cli.exit_codes import exit_code_of
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_result
 from redpaxos.client import Client
@@ -44,7 +45,8 @@ class WorkerArguments(NamedTuple):
     options: Options  # There are `max_calls` actors.
     ttl: float
     timeout: float
-    http: str
+    http: str | None
+    dead_letter: str | None  # MODULE:NAME
 
 
 class WorkerProcess(Process):
@@ -71,7 +73,12 @@ class WorkerProcess(Process):
         arguments = self._arguments
         if arguments.http:
             self._listen(arguments.http)  # /live answers even during a slow import.
-        self._start_receivers(path)
+        foreground.finalize_at_exit()
+        kind = load_handler(path, self._causes)
+        dead_letter = load_dead_letter(arguments.dead_letter, self._causes) if arguments.dead_letter else None
+        self._handle_signals()
+        find_servers(arguments.cluster.servers)  # An invalid URL starts no actor.
+        self._start_receivers(path, kind)
         self._client = self._connect()
         if self._client is None:
             return
@@ -79,7 +86,7 @@ class WorkerProcess(Process):
         self._worker = ActorWorker(
             consumer,
             self._receivers,
-            arguments.options,
+            arguments.options._replace(dead_letter=dead_letter),
             self._errors.append,
             on_call=self._monitor.note_call if arguments.http else None,
             on_ready=partial(self._print_up, as_json=as_json),
@@ -87,15 +94,19 @@ class WorkerProcess(Process):
         while self._worker.thread.is_alive() and self._is_wanted():
             self._worker.thread.join(_CHECK_SECONDS)
         if self._errors:
-            error = self._errors[0]
-            if isinstance(error, UnusableHandlerError):
-                raise ConfigurationError(f"{path} cannot be used: {error}")
-            if isinstance(error, pykka.ActorDeadError):
-                self._causes.log(f"{path} needs an actor that has stopped", error, error.__traceback__)
-                raise NodeFailedError(f"{self._title} has stopped, because an actor has stopped: {error}")
-            raise error
+            raise self._explained(self._errors[0])
         if self._is_wanted() and consumer.status().parked:
             raise RejectedError(f"consumer {consumer.name!r} has parked streams: see `redpaxos consumer ls`")
+
+    def _explained(self, error: Exception) -> Exception:
+        """Return the error for the command's last line, given the one that has ended the worker."""
+        if isinstance(error, UnusableHandlerError):
+            return ConfigurationError(str(error))
+        if exit_code_of(error) is not None:
+            return error
+        # For example, the handler has asked another actor, which has died.
+        self._causes.log(f"{self._title} has failed", error, error.__traceback__)
+        return NodeFailedError(f"{self._title} has failed with {type(error).__name__}: {error}")
 
     def _listen(self, address: str) -> None:
         """Serve the probes until the process exits."""
@@ -111,11 +122,7 @@ class WorkerProcess(Process):
         line = "%s serves http://%s:%d/metrics"
         _log.info(line, self._title, host, server.server_address[1], extra={"event": "serving"})
 
-    def _start_receivers(self, path: str) -> None:
-        foreground.finalize_at_exit()
-        kind = load_handler(path, self._causes)
-        self._handle_signals()
-        find_servers(self._arguments.cluster.servers)  # An invalid URL starts no actor.
+    def _start_receivers(self, path: str, kind: type[pykka.Actor]) -> None:
         while not self._is_constructed and self._is_wanted():
             try:
                 self._receivers.append(kind.start())
