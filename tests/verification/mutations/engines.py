@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from redpaxos.simulation.runs.simulation import Result, run
 from tests.recipes.simulation import run as run_recipe
+from tests.simulation.answers import run_takeovers
 from tests.simulation.bottlenecks import run_bottleneck
 from tests.simulation.classes.running import run as run_classes
 from tests.simulation.directed import backups, clocks, consumers, erasures, producers, restores
@@ -106,6 +107,7 @@ MODELS = _by_name(
 FEATURES = {
     **DIRECTED,
     **MODELS,
+    "answers": Feature(run_takeovers, ("paxos.requests.", "paxos.election.responder"), seed_count=300),
     "bottlenecks": Feature(run_bottleneck, ("paxos.retry",)),
     "clocks": Feature(
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)

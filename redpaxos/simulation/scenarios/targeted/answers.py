@@ -51,6 +51,8 @@ def draw_takeovers(seed: int) -> Plan:
     nodes = _draw_nodes(rng, features)
     settings = _draw_settings(rng, features)
     if "a3" in [node.name for node in nodes] and rng.random() < 0.6:
+        # Without a leader, a proposer learns the log only from a member that has it.
+        nodes = tuple(replace(node, roles=ROLES) if node.name == "a1" else node for node in nodes)
         faults = _draw_lost_quorum(rng, nodes)
         settings = replace(settings, request_timeout_seconds=_TIMEOUT_SECONDS)
     elif rng.random() < 0.4:
@@ -66,7 +68,7 @@ def draw_takeovers(seed: int) -> Plan:
         members=tuple(node.name for node in nodes if "acceptor" in node.roles),
         settings=settings,
         links=LinkPlan(loss=rng.choice((0.0, 0.0, 0.03)), spread_seconds=rng.choice((0.0, 0.02))),
-        clients=_draw_clients(rng, features),
+        clients=_draw_clients(rng, features, returned_at=faults[0].at + faults[0].seconds),
         faults=tuple(sorted(faults, key=lambda fault: fault.at)),
         chaos_seconds=chaos_seconds,
         core=tuple(node.name for node in nodes),
@@ -155,8 +157,11 @@ def _draw_lost_quorum(rng: Random, nodes: tuple[NodePlan, ...]) -> list[Fault]:
     ]
 
 
-def _draw_clients(rng: Random, features: Collection[str]) -> tuple[ClientPlan, ...]:
-    """Draw a publisher, a Python client that shares its ids, and an operator who trims and erases."""
+def _draw_clients(rng: Random, features: Collection[str], returned_at: float) -> tuple[ClientPlan, ...]:
+    """Draw a publisher, a Python client that shares its ids, and an operator who trims and erases.
+
+    The publisher retries its oldest proposals just before `returned_at`, when an absent proposer begins to catch up.
+    """
     workload = ProposalWorkload(rng, features)
     published: list[Request] = []
     calls: list[Request] = []
@@ -167,6 +172,10 @@ def _draw_clients(rng: Random, features: Collection[str]) -> tuple[ClientPlan, .
                 calls.append(replace(request, verb="decide" if request.key else "append"))
             else:
                 published.append(request)
+    oldest = [request for request in published if request.id and not request.key][:6]
+    if "reused ids" in features:
+        published += [replace(request, at=returned_at - 0.1, reply="") for request in oldest]
+    published.sort(key=lambda request: request.at)
     verbs = ["trim"] * 7 * ("trims" in features) + ["erase"] * 3 * ("erasure" in features)
     removals = [
         Request(rng.uniform(1.0, _CHAOS_SECONDS), verb, timeout=0.3, revision_offset=-rng.randrange(3))
@@ -186,6 +195,7 @@ class ProposalWorkload:
         self._rng = rng
         self._features = features
         self._numbers = count(1)
+        self._overtaking_numbers = count()
         self._with_ids: list[Request] = []
 
     def draw(self) -> Request:
@@ -201,6 +211,11 @@ class ProposalWorkload:
         if rng.random() < 0.05:
             key = f"decree-{len(self._with_ids) // 15}"
             return replace(request, verb="door-decree", key=key, id=name, value=self._value())
+        if self._uses("conditions", 0.15):
+            # The first append to a new stream expects version 1, which the second then creates.
+            stream, is_second = divmod(next(self._overtaking_numbers), 2)
+            parts = (PartPlan(f"pair-{stream}", version_offset=None if is_second else 1),)
+            return replace(request, id=rng.choice((name, name, "")), value=self._value(), parts=parts)
         if rng.random() < 0.15:
             return self._with_content(request)
         self._with_ids.append(self._with_content(replace(request, id=name, reply=rng.choice((name, name, name, "")))))
