@@ -210,3 +210,16 @@ def test_a_worker_waits_for_entries_at_whichever_node_leads(cook, run, monkeypat
             eventually(lambda name=name: client.propose(0) and sources[-1] == name)
         worker.stop()
         worker.result(SECONDS)
+
+
+def test_a_stop_withdraws_an_entry_that_waits_behind_another_message(workers, cook, run, gate):
+    got = []
+    actor = cook(on_receive=lambda it: gate.wait() if it == "own" else (got.append(it.revision), actor.tell("own")))
+    workers.append(2)
+    worker = run(actor)
+    workers.until(lambda status: status.next_revision == 2)
+    worker.stop()
+    worker.result(SECONDS)
+    gate.set()
+    actor.ask("own")
+    assert (got, workers.status().next_revision) == ([1], 2)
