@@ -19,7 +19,7 @@ from redpaxos.actors.runtime import Runtime
 from redpaxos.client import thread_of
 from redpaxos.consumers.actor_worker import ActorWorker, await_commits
 from redpaxos.consumers.handlers import CHECK_SECONDS
-from redpaxos.consumers.job import Options
+from redpaxos.consumers.job import DeadLetter, Options
 from redpaxos.support.actor_failures import Failure, actor_of, notify
 from redpaxos.support.threads import start_thread
 
@@ -37,6 +37,7 @@ class ConsumeOptions(TypedDict, total=False):
     time_limit: float | timedelta | None
     max_calls: int | None
     retry_parked: float | timedelta | None
+    dead_letter: DeadLetter | None
     fail_fast: bool
 
 

@@ -222,3 +222,11 @@ def test_a_stopping_learner_reports_the_receiver_that_it_waits_for(proposer, lea
     eventually(lambda: "learner l1 cannot stop until Calls" in caplog.text)
     may_end.set()
     assert learner.actor_stopped.wait(SECONDS)
+
+
+def test_a_dead_letter_lets_its_stream_continue(proposer, learner):
+    got = SimpleQueue()
+    receiver = Calls.start(lambda entry: got.put(1 // entry.value))
+    learner.consume("books", receiver, attempts=1, dead_letter=lambda entry, error: got.put(type(error)))
+    proposer.append(0), proposer.append(1)
+    assert [got.get(timeout=SECONDS) for _ in range(2)] == [ZeroDivisionError, 1]
