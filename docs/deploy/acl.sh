@@ -6,6 +6,7 @@
 # The output contains only hashes of the passwords. To rotate a password, rename USER.login to USER.retiring: the user
 # then gets a new password, and keeps the old one for as long as that file exists.
 #
+# app:NAME         In place of a NODE, add the user NAME with the rights of `app`, as a login for one application.
 # --prefix PREFIX  Begin each user's name with PREFIX, and omit `admin` and `default`. Append this output to the ACL file
 #                  of a server that has other users, such as those of another cluster.
 # --own-channels   Deny PSUBSCRIBE, so that users can subscribe only to this cluster's channels. The ACL then cannot tell
@@ -37,12 +38,13 @@ while [ $# -ge 2 ]; do
     esac
 done
 [ $# -ge 2 ] || fail "usage: sh acl.sh [--prefix PREFIX] [--own-channels] CLUSTER NODE..."
-for name; do
-    check_name "$name"
-done
 cluster=$1
+check_name "$cluster"
 shift
-repeated=$(printf '%s\n' default admin app door "$@" | sort | uniq -d)
+for name; do
+    check_name "${name#app:}"
+done
+repeated=$(printf '%s\n' default admin app door "$@" | sed 's/^app://' | sort | uniq -d)
 [ -z "$repeated" ] || fail "each node needs its own user, and this name is taken: $repeated"
 
 # Add the password of the user $1 in the file $2 to $hashes.
@@ -96,7 +98,10 @@ if [ -z "$prefix" ]; then
     user admin "+@all allkeys allchannels"
 fi
 for node; do
-    participant "$node" "$node" "$answers"
+    case $node in
+        app:*) participant "${node#app:}" "" "" ;;
+        *) participant "$node" "$node" "$answers" ;;
+    esac
 done
 participant app "" ""
 user door "+ping +unsubscribe +client|setname (resetchannels +publish &redpaxos:$cluster:propose) (resetchannels +subscribe $answers)"

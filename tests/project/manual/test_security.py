@@ -191,6 +191,11 @@ def test_the_script_prints_the_users_of_the_page_and_keeps_their_passwords(tmp_p
         (["demo", "n1,n2"], "'n1,n2' is not a name"),
         (["*", "n1"], "'*' is not a name"),
         (["demo", "n1", "n1"], "taken: n1"),
+        (["demo", "n1", "app:n1"], "taken: n1"),
+        (["demo", "app:door"], "taken: door"),
+        (["demo", "app:"], "'' is not a name"),
+        (["demo", "app:../shop"], "'../shop' is not a name"),
+        (["app:demo", "n1"], "'app:demo' is not a name"),
         (["demo", "admin"], "taken: admin"),
         (["demo", "n1", "n2"], "n2.login must have two lines"),
     ],
@@ -254,6 +259,17 @@ def test_the_script_keeps_a_retiring_password_until_its_file_is_deleted(tmp_path
     assert new != kept == old
     (tmp_path / "n1.retiring").unlink()
     assert hashes() == [new]
+
+
+@pytest.mark.needs("openssl")
+@pytest.mark.parametrize("options", [[], ["--own-channels"]])
+def test_an_application_gets_its_own_password_and_only_the_rights_of_app(tmp_path: Path, options: list[str]) -> None:
+    printed = acl_script(tmp_path, *options, "demo", "n1", "app:shop").stdout
+    rights = dict(re.findall(r"user (\S+) reset on #\w+ (.*)", printed))
+    assert rights["shop"] == rights["app"] != rights["n1"]
+    user, password = (tmp_path / "shop.login").read_text().split()
+    assert user == "shop"
+    assert password not in (tmp_path / "app.login").read_text()
 
 
 def acl_script(directory: Path, *arguments: str) -> "subprocess.CompletedProcess[str]":
