@@ -1,6 +1,6 @@
 """Take docs/page.png, the picture of the status page: `python -m docs.drawing.screenshot`.
 
-It needs redis-server and Chromium on the PATH. The temporary cluster has a consumer, two locks and a light load.
+It needs redis-server and Chromium on the PATH. The temporary cluster has six actors, two workers and a light load.
 """
 
 import json
@@ -18,12 +18,14 @@ from time import monotonic, sleep
 from typing import Any
 
 import redpaxos
+from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, LEARNER
 
 PICTURE = Path(__file__).resolve().parent.parent / "page.png"
-_MEMBERS = ("n1", "n2", "n3")
 _WIDTH = 1200
 # The page draws its charts from the values that it has polled, so the browser must show it for a while.
 _SHOWN_SECONDS = 20
+# The page reads the log's end and the consumer's position at different times, so they agree only after a pause.
+_PAUSE_SECONDS = 6
 # Chromium reads DevTools commands from descriptor 3, and replies on 4. Its sandbox does not start as root.
 _BROWSER = (
     "exec chromium --headless --no-sandbox --hide-scrollbars --user-data-dir=browser --remote-debugging-pipe "
@@ -59,7 +61,7 @@ class _Tab:
 
 
 def main() -> None:
-    """Start a cluster, and photograph the page of its first node while a client appends."""
+    """Start a cluster, and photograph the page of its learner after a client has appended orders."""
     for program in ("chromium", "redis-server"):
         if not shutil.which(program):
             sys.exit(f"{program} is not on the PATH")
@@ -69,22 +71,22 @@ def main() -> None:
         redis_port, page_address = _free_port(), f"127.0.0.1:{_free_port()}"
         url = f"redis://127.0.0.1:{redis_port}"
         stack.enter_context(_running(directory, "redis-server", "--bind", "127.0.0.1", "--port", str(redis_port)))
-        for name in _MEMBERS:
-            options = ["--cluster", "demo", "--redis", url, "--members", ",".join(_MEMBERS), "--log-level", "error"]
-            if name == _MEMBERS[0]:
+        for name, role in ACTORS.items():
+            options = ["--cluster", "demo", "--redis", url, "--members", ",".join(ACCEPTORS), "--log-level", "error"]
+            if name == LEARNER:
                 options += ["--http", page_address]
-            stack.enter_context(_running(directory, sys.executable, "-m", "redpaxos", "node", "run", name, *options))
+            command = [sys.executable, "-m", "redpaxos", "actor", "run", role, name, *options]
+            stack.enter_context(_running(directory, *command))
         cluster = stack.enter_context(redpaxos.connect(url, cluster="demo", timeout=30))
         cluster.propose("opened")
         for _ in range(2):
-            stack.enter_context(_working(cluster.consumer("shipping")))
+            stack.enter_context(_working(cluster.consumer("kitchen")))
 
         tab.call("Emulation.setDeviceMetricsOverride", width=_WIDTH, height=600, deviceScaleFactor=1, mobile=False)
         tab.call("Page.navigate", url=f"http://{page_address}/")
-        _append_orders(cluster, _SHOWN_SECONDS / 2)
-        with cluster.lock("beat", holder="web-1"), cluster.lock("billing", holder="web-2"):
-            _append_orders(cluster, _SHOWN_SECONDS / 2)
-            picture = tab.call("Page.captureScreenshot", captureBeyondViewport=True)
+        _append_orders(cluster, _SHOWN_SECONDS)
+        sleep(_PAUSE_SECONDS)
+        picture = tab.call("Page.captureScreenshot", captureBeyondViewport=True)
         PICTURE.write_bytes(b64decode(picture["data"]))
 
 
