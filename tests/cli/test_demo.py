@@ -64,14 +64,16 @@ def test_the_demo_completes_and_leaves_no_files(options: Sequence[str], tmp_path
 
 @pytest.mark.parametrize("options", [(), ("--in-process",)], ids=["processes", "in one process"])
 @pytest.mark.slow
-def test_the_demo_of_actors_shows_what_the_learners_actor_receives(options, tmp_path):
+def test_the_demo_of_actors_shows_what_the_workers_actor_receives(options, tmp_path):
     command = [sys.executable, "-m", "redpaxos", "demo", "--actors", *options]
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     finished = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=240, check=False)
     assert finished.returncode == 0, finished.stdout + finished.stderr
-    assert re.findall(r"its actor receives revision (\d)", finished.stdout) == list("12345")
+    assert re.findall(r"worker +its actor receives revision (\d)", finished.stdout) == list("12345")
     assert re.findall(r"(\w)\d +(?:kill -9|stopped)", finished.stdout) == ["p", "a"]
     assert finished.stdout.count("5 entries") == 3
+    assert finished.stdout.split()[:3] == ["redpaxos", "demo", "--actors"]
+    assert ("consumer run --handler, process" in finished.stdout) == (not options)
     assert "redpaxos actor run --help" in finished.stdout
     assert list(tmp_path.iterdir()) == []
 

@@ -24,8 +24,8 @@ def demo(actors: bool, in_process: bool, keep: bool) -> int:
     Starts its own Redis server and three node processes, using a temporary directory that is removed afterwards. Exits
     with 1 if the demo fails.
 
-    With --actors, it starts six processes with `redpaxos actor run`, shows what a Pykka actor behind the learner
-    receives, and kills the leader and an acceptor.
+    With --actors, it starts six processes with `redpaxos actor run`, runs an ordinary Pykka actor with
+    `redpaxos consumer run --handler`, and kills the leader and an acceptor.
     """
     if in_process and keep:
         raise click.UsageError(

@@ -6,13 +6,14 @@ from functools import partial
 from typing import Any
 
 from redpaxos.admin.health import Health
-from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, LEARNER, RECEIVED, REPLICAS, DemoError
+from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, LEARNER, RECEIVED, REPLICAS, WORKER, DemoError
 from redpaxos.cli.demo.story import CHOSEN, PROPOSE, Story
 
 
 class ActorStory(Story):
-    """One run of the demo on six actors."""
+    """One run of the demo on six actors and a worker."""
 
+    _title = "redpaxos demo --actors"
     _lead = "Six Pykka actors reach consensus over Redis, lose two of them and recover."
     _first_chapter = "Start Redis and six actors"
     _holders = "in every log"
@@ -22,8 +23,9 @@ class ActorStory(Story):
         self._narrator.chapter("Publish proposals to a Redis channel")
         self._narrator.say(f"Any Redis client can publish to {PROPOSE}, and read {CHOSEN}:")
         self._append(alice=["alice 1", "alice 2"], bob=["bob 1"])
-        self._narrator.chapter("Receive the chosen values in a Pykka actor")
-        self._narrator.say("The learner sends each entry to the on_receive() of an ordinary actor:")
+        self._narrator.chapter("Handle the chosen values in your own Pykka actor")
+        self._narrator.say("A worker sends each entry to the on_receive() of an ordinary actor:")
+        self._narrator.about(WORKER, self._stage.start(WORKER))
         self._show_received(first_revision=1)
         leader = self._lose_two()
         self._restart(leader, ACCEPTORS[0])
@@ -31,7 +33,7 @@ class ActorStory(Story):
         self._narrator.say("The whole log, read from both proposers and the learner separately:")
         self._compare_logs(REPLICAS)
         if self._received() != [[entry.revision, entry.value] for entry in self._client.log(node=LEARNER)]:
-            raise DemoError(f"the learner's actor has received {self._received()}, which is not the log")
+            raise DemoError(f"the worker's actor has received {self._received()}, which is not the log")
         self._narrator.say("Each proposal is in the log exactly once, and the actor has received the same entries.")
 
     def _start_actors(self) -> None:
@@ -70,14 +72,14 @@ class ActorStory(Story):
         self._narrator.event(acceptor, "recovered its promises and votes from disk, and may vote again")
 
     def _show_received(self, first_revision: int) -> None:
-        """Wait until the learner's actor has every value, and print those from this revision on."""
-        self._await("the learner's actor", [LEARNER], lambda: len(self._received()) >= len(self._proposed))
+        """Wait until the worker's actor has every value, and print those from this revision on."""
+        self._await("the worker's actor", [WORKER], lambda: len(self._received()) >= len(self._proposed))
         for revision, value in self._received()[first_revision - 1 :]:
-            self._narrator.about(LEARNER, f"its actor receives revision {revision}: {json.dumps(value)}")
+            self._narrator.about(WORKER, f"its actor receives revision {revision}: {json.dumps(value)}")
 
     def _received(self) -> list[Any]:
-        """Return the revision and value of each entry that the learner's actor has printed."""
-        lines = self._stage.printed(LEARNER)
+        """Return the revision and value of each entry that the worker's actor has printed."""
+        lines = self._stage.printed(WORKER)
         return [json.loads(line.removeprefix(RECEIVED)) for line in lines if line.startswith(RECEIVED)]
 
     def _has_whole_log(self, name: str) -> bool:

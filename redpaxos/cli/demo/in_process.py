@@ -1,13 +1,15 @@
 """An in-process cluster with real nodes, disks and channels, and fakeredis instead of a Redis server."""
 
+from concurrent.futures import ThreadPoolExecutor
 from importlib.metadata import version
 
 import fakeredis
 
-from redpaxos.actors import Acceptor, Member, Proposer, redis_network
+from redpaxos.actors import Acceptor, Learner, Member, Proposer, redis_network
 from redpaxos.actors.cleanup import stopping_new_actors
-from redpaxos.cli.demo.application import Application
-from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, CLUSTER, LEARNER, NODES, Stage
+from redpaxos.cli.demo.application import Receiver
+from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, CLUSTER, CONSUMER, NODES, WORKER, WORKER_TTL_SECONDS, Stage
+from redpaxos.client import Client
 from redpaxos.errors import NodeFailedError
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.transport.open import open_transport
@@ -55,7 +57,7 @@ class InProcessStage(Stage):
 
 
 class InProcessActorStage(InProcessStage):
-    """Six actors over fakeredis, as in a test."""
+    """Six actors and a worker over fakeredis, as in a test."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -70,14 +72,23 @@ class InProcessActorStage(InProcessStage):
         return descriptions
 
     def start(self, node: str) -> str:
-        """Start an actor."""
-        kinds: dict[str, type[Member]] = {"acceptor": Acceptor, "proposer": Proposer, "learner": Application}
-        options = {"print_line": self._lines.append} if node == LEARNER else {}
+        """Start an actor or the worker."""
+        if node == WORKER:
+            return self._start_worker()
+        kinds: dict[str, type[Member]] = {"acceptor": Acceptor, "proposer": Proposer, "learner": Learner}
         if node in self._actors:
             self._network.reconnect(node)
         kind = kinds[ACTORS[node]]
-        self._actors[node] = kind.start(self._network, node, ACCEPTORS, data_dir=self._directory / node, **options)
+        self._actors[node] = kind.start(self._network, node, ACCEPTORS, data_dir=self._directory / node)
         return "a thread of this process"
+
+    def _start_worker(self) -> str:
+        client = self.enter_context(Client(open_transport(self.servers), CLUSTER))
+        consumer = client.consumer(CONSUMER, ttl=WORKER_TTL_SECONDS)
+        receiver = Receiver.start(self._lines.append)
+        self._work = self.enter_context(ThreadPoolExecutor(1)).submit(lambda: consumer.run(receiver.ask))
+        self.callback(consumer.stop)
+        return "consumer.run(actor.ask), a thread of this process"
 
     def kill(self, node: str) -> str:
         """Stop an actor. It is cut off first, so that it cannot hand over the lead."""
@@ -86,9 +97,11 @@ class InProcessActorStage(InProcessStage):
         return _STOPPED
 
     def failure(self, node: str) -> str:
-        """Return an empty string if the actor is running. One that fails logs the reason itself."""
+        """Return an empty string if the actor or worker is running. An actor that fails logs the reason itself."""
+        if node == WORKER:
+            return repr(self._work.exception()) if self._work.done() else ""
         return "" if self._actors[node].is_alive() else "it has stopped"
 
     def printed(self, node: str) -> list[str]:
-        """Return the lines of the learner's actor."""
+        """Return the lines of the worker's actor."""
         return list(self._lines)

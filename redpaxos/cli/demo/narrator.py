@@ -17,6 +17,7 @@ _COLOURS = {
     "p1": "cyan",
     "p2": "magenta",
     "l1": "yellow",
+    "worker": "bright_green",
     "alice": "bright_blue",
     "bob": "bright_red",
     "redis": "white",

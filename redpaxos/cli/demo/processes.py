@@ -9,9 +9,10 @@ import sys
 from pathlib import Path
 
 from redpaxos.cli.demo.redis_server import EmbeddedServer, end_child, start_child
-from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, CLUSTER, LEARNER, NODES, Stage
+from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, CLUSTER, CONSUMER, NODES, WORKER, WORKER_TTL_SECONDS, Stage
 
 _STOP_SECONDS = 2.0
+_HANDLER = "redpaxos.cli.demo.application:Receiver"
 
 
 class ProcessStage(Stage):
@@ -49,10 +50,12 @@ class ProcessStage(Stage):
 
     def start(self, node: str) -> str:
         """Start a node as a process."""
-        arguments = [*self._command(node), node, "--data-dir", str(self._directory / node)]
-        with self._log(node).open("ab") as log:
-            self._nodes[node] = self._start_redpaxos(arguments, output=log.fileno(), errors=log.fileno())
-        return f"process {self._nodes[node].pid}"
+        return self._start_logged(node, [*self._command(node), node, "--data-dir", str(self._directory / node)])
+
+    def _start_logged(self, name: str, arguments: list[str]) -> str:
+        with self._log(name).open("ab") as log:
+            self._nodes[name] = self._start_redpaxos(arguments, output=log.fileno(), errors=log.fileno())
+        return f"process {self._nodes[name].pid}"
 
     def _command(self, node: str) -> list[str]:
         return ["node", "run"]
@@ -126,13 +129,23 @@ class ProcessStage(Stage):
 
 
 class ActorProcessStage(ProcessStage):
-    """One server, and a `redpaxos actor run` for each of six actors."""
+    """One server, a `redpaxos actor run` for each of six actors, and a `redpaxos consumer run`."""
 
     _members = ACCEPTORS
     _server_count = 1
 
     def _command(self, node: str) -> list[str]:
-        return ["actor", "run", "redpaxos.cli.demo.application:Application" if node == LEARNER else ACTORS[node]]
+        return ["actor", "run", ACTORS[node]]
+
+    def start(self, node: str) -> str:
+        """Start an actor or the worker as a process."""
+        if node != WORKER:
+            return super().start(node)
+        arguments = ["consumer", "run", CONSUMER, "--handler", _HANDLER, "--ttl", str(WORKER_TTL_SECONDS)]
+        process = self._start_logged(WORKER, arguments)
+        # The worker stops before the actors, which must store its position.
+        self.callback(end_child, self._nodes[WORKER], _STOP_SECONDS)
+        return f"redpaxos consumer run --handler, {process}"
 
     def printed(self, node: str) -> list[str]:
         """Return the complete lines of the process's output."""

@@ -20,8 +20,13 @@ ACCEPTORS = ("a1", "a2", "a3")
 LEARNER = "l1"
 REPLICAS = ("p1", "p2", LEARNER)
 ACTORS = dict.fromkeys(ACCEPTORS, "acceptor") | {"p1": "proposer", "p2": "proposer", LEARNER: "learner"}
+WORKER = "worker"
+"""The client that runs the application's actor. A stage of actors starts it like one of them."""
+CONSUMER = "printer"
+WORKER_TTL_SECONDS = 120
+"""A worker that is paused for longer may repeat entries, which would fail the demo on a busy machine."""
 RECEIVED = "received "
-"""Begins each line that the actor behind the learner prints."""
+"""Begins each line that the worker's actor prints."""
 
 
 class DemoError(RedpaxosError):
@@ -56,7 +61,7 @@ class Stage(ExitStack, ABC):
         """Return why a node has stopped, or an empty string if it is running."""
 
     def printed(self, node: str) -> list[str]:
-        """Return the complete lines that the application on this node has printed."""
+        """Return the complete lines that this process has printed."""
         return []
 
     def kill_server(self) -> str:

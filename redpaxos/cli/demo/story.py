@@ -42,6 +42,7 @@ Message = dict[str, Any]
 class Story:
     """One run of the demo on three nodes. The caller closes the stage."""
 
+    _title = "redpaxos demo"
     _lead = "A live three-node cluster reaches consensus, loses its leader and recovers."
     _first_chapter = "Start Redis and three nodes"
     _holders = "on every node"
@@ -58,7 +59,7 @@ class Story:
     def play(self) -> None:
         """Run all chapters. Raises DemoError if a check fails."""
         began = time.monotonic()
-        self._narrator.title("redpaxos demo", self._lead)
+        self._narrator.title(self._title, self._lead)
         self._narrator.chapter(self._first_chapter)
         for server in self._stage.open():
             self._narrator.about("redis", f"{server}: pub/sub only, stores no data")
