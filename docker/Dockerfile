@@ -15,6 +15,7 @@ COPY transport transport
 COPY actors actors
 COPY redpaxos redpaxos
 # An isolated build would ignore the constraints, so the build backend goes into this stage's own Python.
+# The environment keeps its pip, with which an image that extends this one installs its own dependencies.
 RUN --mount=type=secret,id=pip.conf \
     --mount=type=tmpfs,target=/mirror \
     --mount=type=cache,target=/var/cache/pip \
@@ -26,7 +27,7 @@ RUN --mount=type=secret,id=pip.conf \
     && pip install --quiet --constraint constraints.txt hatchling \
     && pip wheel --quiet --no-build-isolation --no-deps --wheel-dir /wheel . \
     && /opt/redpaxos/bin/pip install --quiet --constraint constraints.txt "$(echo /wheel/*.whl)[fast,gateway,server]" \
-    && /opt/redpaxos/bin/pip uninstall --quiet --yes pip setuptools
+    && /opt/redpaxos/bin/pip uninstall --quiet --yes setuptools
 
 FROM python:3.11-slim-bookworm
 LABEL org.opencontainers.image.title="redpaxos" \

@@ -5,7 +5,7 @@
 #   docker compose -f docker/actors.yaml exec l1 redpaxos log show --node l1
 #
 # Each plain actor takes its image, volume, health check and hardening from roles.yaml. docs/compose.md shows how to
-# run your own subclass, and how to replace a lost volume.
+# run your own actor, and how to replace a lost volume.
 name: redpaxos-actors
 
 x-actor: &actor
@@ -54,25 +54,34 @@ services:
     extends: {file: roles.yaml, service: l1}
     command: [actor, run, learner, l1]
 
-  # Your own subclass. It starts only if you name it, and its files are in the container's own layer.
+  # Your own actor. It starts only if you name it. It is a client of the cluster, so it needs no volume.
   shop:
     profiles: [shop]
     image: shop
     pull_policy: never
-    command: [actor, run, "shop:Orders", shop, --ephemeral]
+    command:
+      - consumer
+      - run
+      - kitchen
+      - --handler=shop:Kitchen
+      - --concurrency=4
+      - --time-limit=30
+      - --retry-parked=60
+      - --stop-timeout=30
     environment:
       <<: *environment
-      REDPAXOS_MEMBERS: a1,a2,a3
       REDPAXOS_REDIS: redis://redis:6379
+    read_only: true
+    tmpfs: [/tmp]
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     restart: unless-stopped
-    stop_grace_period: 15s
+    # Keep this at least five seconds above --stop-timeout, or a deploy repeats entries.
+    stop_grace_period: 40s
     logging:
       driver: json-file
       options: {max-size: 10m, max-file: "3"}
     # Without this, `up --wait` reports success for a build that cannot start.
-    # Each start copies the whole log, so a large log needs a longer start_period.
     healthcheck:
       test: [CMD, bash, -c, 'exec 3<>/dev/tcp/127.0.0.1/9400 && printf "GET /ready HTTP/1.0\r\n\r\n" >&3 && grep " 200 " <&3']
       interval: 5s

@@ -8,8 +8,7 @@ everything back. It uses its own project names, image names and ports, so your c
 The results below come from one emulated Debian 13 machine with Docker 26.1, Compose 2.26 and systemd 257. The base
 images were stand-ins, built from Debian 12's Python and Redis.
 
-With 0.12, actors.yaml passed, including a new volume for each kind of actor. A subclass without a volume handled each
-order once through three redeploys, one of which could not start, and stopped cleanly. A restore has not run.
+With 0.12, actors.yaml passed, including a new volume for each kind of actor. Its worker and a restore have not run.
 
 The other results are those of 0.11:
 
@@ -27,6 +26,7 @@ import subprocess
 import sys
 import tempfile
 import time
+import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
@@ -52,7 +52,7 @@ with redpaxos.connect(timeout={SECONDS}) as client:
 # It keeps its records in Redis, because a deploy deletes the old container's log.
 SHOP = """
 import os, pykka, redis
-from redpaxos.actors import Decided, Learner
+import recipes  # from requirements.txt
 
 records = redis.Redis.from_url(os.environ["REDPAXOS_REDIS"])
 
@@ -60,17 +60,8 @@ class Kitchen(pykka.ThreadingActor):
     def on_receive(self, entry):
         records.rpush("handled", entry.value)
 
-class Orders(Learner):
-    def on_start(self):
-        self.consume("kitchen", Kitchen.start())
-
     def on_stop(self):
         records.rpush("stopped", {version})
-
-    def on_receive(self, message):
-        if isinstance(message, Decided):
-            print("Orders received", message.value)
-        return super().on_receive(message)
 """
 
 
@@ -164,9 +155,9 @@ class Project:
         self.compose(f"rm --stop --force {service}")
         self.sandbox.run(f"docker volume rm --force {self.name}_{service}")
 
-    def check_hardening(self):
+    def check_hardening(self, *others):
         template = "{{.Config.User}} {{.HostConfig.ReadonlyRootfs}} {{.HostConfig.CapDrop}} {{.State.Health.Status}}"
-        found = self.docker(f"inspect --format '{template}'", *self.stateful).splitlines()
+        found = self.docker(f"inspect --format '{template}'", *self.stateful, *others).splitlines()
         expect("user, read-only root, dropped capabilities and health", set(found), {"10001:10001 true [ALL] healthy"})
 
     def check_stop(self, *services):
@@ -179,11 +170,23 @@ class Project:
         expect("the logs", logs, dict.fromkeys(nodes, self.values))
 
 
+def write_requirements(folder):
+    """Require the package `recipes`, from a wheel in the folder, so that the build needs no package index."""
+    name = "recipes-1-py3-none-any.whl"
+    with zipfile.ZipFile(folder / name, "w") as wheel:
+        wheel.writestr("recipes.py", "")
+        wheel.writestr("recipes-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: recipes\nVersion: 1\n")
+        wheel.writestr("recipes-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true\nTag: py3-none-any\n")
+        wheel.writestr("recipes-1.dist-info/RECORD", "")
+    (folder / "requirements.txt").write_text(f"--no-index\n./{name}\n")
+
+
 def deploy(sandbox, project, source):
     """Build the manual's image with this shop.py, and keep publishing orders while the manual's command deploys it."""
     folder = sandbox.directory / "shop"
     folder.mkdir(exist_ok=True)
     (folder / "shop.py").write_text(source)
+    write_requirements(folder)
     (folder / "Dockerfile").write_text(sandbox.printed("FROM redpaxos"))
     sandbox.run(f"docker build -t {sandbox.name}-shop shop")
     with ThreadPoolExecutor() as pool:
@@ -193,7 +196,7 @@ def deploy(sandbox, project, source):
         command.result()
 
 
-def check_subclass(sandbox, project):
+def check_worker(sandbox, project):
     def records(key):
         return project.execute("redis", "redis-cli", "--raw", "LRANGE", key, "0", "-1").split()
 
@@ -201,12 +204,12 @@ def check_subclass(sandbox, project):
         deploy(sandbox, project, SHOP.format(version=version))
         value = f"for-version-{version}"
         project.publish(value)
-        wait_for(f"Decided for {value}", lambda: f"Orders received {[value]}" in project.docker("logs", "shop"))
         wait_for(f"the handling of {value}", lambda: value in records("handled"))
         expect("the handled orders", records("handled"), project.values)
 
-    with step("start a subclass without a volume"):
+    with step("start a worker with a dependency, and without a volume"):
         check_version(1)
+        project.check_hardening("shop")
         expect("the mounts", project.docker("inspect --format '{{len .Mounts}}'", "shop").strip(), "0")
     with step("deploy a new version, which handles each remaining order once"):
         check_version(2)
@@ -219,9 +222,9 @@ def check_subclass(sandbox, project):
         else:
             raise CheckError("the deploy of a version that cannot start has reported success")
         check_version(3)
-    with step("stop the subclass within its grace period"):
+    with step("stop the worker within its grace period"):
         project.check_stop("shop")
-        expect("the versions that ran on_stop", records("stopped"), ["1", "2", "3"])
+        expect("the versions whose four actors ran on_stop", records("stopped"), sorted(["1", "2", "3"] * 4))
 
 
 def check_actors(sandbox, project):
@@ -247,13 +250,13 @@ def check_actors(sandbox, project):
         sandbox.run(f"docker volume rm {project.name}_p1 {project.name}_l1")
         sandbox.run("echo P1_NAME=p3 >> docker/.env && make actors")
         project.publish("after-restart")
-    check_subclass(sandbox, project)
+    check_worker(sandbox, project)
     with step("read everything back"):
         project.check_logs("p3", "p2", "l1")
     with step("kill the other proposer, and publish through the renamed one"):
         project.docker("kill", "p2")
         project.publish("through-p3")
-    with step("make down, while the subclass runs"):
+    with step("make down, while the worker runs"):
         project.compose("up --wait shop")
         sandbox.run("make down")
         expect("the remaining containers", sandbox.run(f"docker ps --all --quiet --filter name={project.name}"), "")

@@ -19,6 +19,13 @@ DOCKER = Path(__file__).parents[3] / "docker"
 COMPOSE = yaml.safe_load((DOCKER / "roles.yaml").read_text())
 ROLES = {name: service for name, service in COMPOSE["services"].items() if name != "redis"}
 SECONDS = 120
+SHOP = """
+import pathlib, pykka
+
+class Kitchen(pykka.ThreadingActor):
+    def on_receive(self, entry):
+        pathlib.Path(entry.value).touch()
+"""
 
 
 def extended(service):
@@ -46,9 +53,13 @@ def test_the_users_service_has_the_plain_learners_health_check_and_limits_but_no
     services = yaml.safe_load((DOCKER / "actors.yaml").read_text())["services"]
     shop, learner = services["shop"], extended(services["l1"])
     differences = {key for key in learner if shop.get(key) != learner[key]}
-    assert differences == {"extends", "image", "command", "depends_on", "ports", "volumes", "read_only", "tmpfs"}
+    own = {"image", "command", "environment", "stop_grace_period"}
+    assert differences == {"extends", "depends_on", "ports", "volumes", *own}
     assert "volumes" not in shop
-    assert "--ephemeral" in shop["command"]
+    assert shop["environment"] | {"REDPAXOS_MEMBERS": "a1,a2,a3"} == learner["environment"]
+    options = dict(word.split("=") for word in shop["command"][3:])
+    grace_seconds = int(shop["stop_grace_period"].removesuffix("s"))
+    assert int(options["--time-limit"]) <= int(options["--stop-timeout"]) <= grace_seconds - 5
 
 
 def test_each_role_has_its_own_container_and_volume_and_the_members_are_the_acceptors():
@@ -77,10 +88,13 @@ def test_the_image_and_the_server_are_those_of_the_main_compose_file():
 @pytest.mark.processes
 @pytest.mark.parametrize("cluster", ["roles", "actors"])
 def test_the_roles_become_healthy_choose_a_published_value_and_survive_kills(redis_server, tmp_path, cluster):
-    """It starts six interpreters, twice."""
+    """It starts six interpreters, twice. Beside the actors, the user's service handles each value."""
+    (tmp_path / "shop.py").write_text(SHOP)
     # Each variable takes its default.
     text = re.sub(r"\$\{\w+:-(.*?)\}", r"\1", (DOCKER / f"{cluster}.yaml").read_text())
-    services = {name: extended(service) for name, service in yaml.safe_load(text)["services"].items() if name in ROLES}
+    services = {
+        name: extended(service) for name, service in yaml.safe_load(text)["services"].items() if name != "redis"
+    }
     ports = {name: free_port() for name in services}
 
     def localized(name, words):
@@ -101,7 +115,7 @@ def test_the_roles_become_healthy_choose_a_published_value_and_survive_kills(red
         processes = {}
         for name, service in services.items():
             command = [sys.executable, "-m", "redpaxos", *localized(name, service["command"])]
-            processes[name] = stack.enter_context(subprocess.Popen(command, env=environment_of(name)))
+            processes[name] = stack.enter_context(subprocess.Popen(command, cwd=tmp_path, env=environment_of(name)))
             stack.callback(processes[name].kill)
         wait_until(lambda: all(map(is_healthy, services)), "all roles are healthy", SECONDS)
         return processes
@@ -121,6 +135,12 @@ def test_the_roles_become_healthy_choose_a_published_value_and_survive_kills(red
         processes["p1"].kill()
         processes["a1"].kill()
         assert client.propose("red").revision == 2
+        if cluster == "actors":
+            wait_until(
+                lambda: (tmp_path / "blue").exists() and (tmp_path / "red").exists(), "both are handled", SECONDS
+            )
+            processes["shop"].terminate()
+            assert processes["shop"].wait(SECONDS) == 0
     with ExitStack() as stack:
         up(stack)
         wait_until(lambda: learner_shows("red"), "the learner has the value after a restart", SECONDS)

@@ -97,14 +97,15 @@ def test_the_service_runs_on_six_actor_processes(folder, redis_server):
     variables = {"REDPAXOS_CLUSTER": "order-service", "REDPAXOS_REDIS": redis_server.url, "REDPAXOS_TIMEOUT": "120"}
     roles = actors_of_the_manual()
     assert len(roles) == 6
-    roles["l2"] = "shop:Orders"
-    (shop,) = [block.text for block in blocks("docs/tutorial.md") if "class Orders" in block.text]
+    (shop,) = [block.text for block in blocks("docs/tutorial.md") if "class Kitchen" in block.text]
     (folder / "shop.py").write_text(shop)
     command = ("-m", "redpaxos", "actor", "run", "--members", "a1,a2,a3")
     with ExitStack() as stack, redpaxos.connect(env=variables) as client:
         actors = {
             name: stack.enter_context(running(folder, variables, *command, role, name)) for name, role in roles.items()
         }
+        worker = ("-m", "redpaxos", "consumer", "run", "--handler", "shop:Kitchen", "--concurrency", "4", "kitchen")
+        kitchen = stack.enter_context(running(folder, variables, *worker))
         eventually(lambda: all("is up" in (folder / f"{name}.log").read_text() for name in roles), SECONDS)
         with serving(folder, variables) as request:
             place_the_order_of_the_readme(request)
@@ -119,7 +120,9 @@ def test_the_service_runs_on_six_actor_processes(folder, redis_server):
             eventually(lambda: request("/orders") == [ORDER | {"id": "8"}], SECONDS)
         assert not client.consumer("orders").status().workers
         client.propose({"item": "soup"})
-        eventually(lambda: "cooking soup" in (folder / "l2.log").read_text(), SECONDS)
+        eventually(lambda: "cooking soup" in (folder / "kitchen.log").read_text(), SECONDS)
+        kitchen.terminate()
+        assert kitchen.wait(SECONDS) == 0
         for name, process in actors.items():
             process.terminate()
             assert process.wait(SECONDS) == 0

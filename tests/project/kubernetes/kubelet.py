@@ -1,7 +1,8 @@
-"""Run the pods of the StatefulSet as local processes, in place of a kubelet and a container runtime.
+"""Run the pods of nodes and workers as local processes, in place of a kubelet and a container runtime.
 
 Each claim is a directory. A pod gets the arguments, variables and secret of its specification, and is ready while its
-readiness probe passes. A pod whose image has the tag `broken` never starts.
+readiness probe passes. A pod whose image has the tag `broken` never starts. A worker's image is the directory
+`images/TAG`. Its liveness probe is only offered to the tests, and restarts nothing.
 """
 
 import base64
@@ -23,20 +24,22 @@ from tests.helpers.servers import free_port
 from tests.project.kubernetes.control_plane import ControlPlane
 
 _POLL_SECONDS = 0.3
+NODE, WORKER = "redpaxos", "shop"
 
 
 class Container(NamedTuple):
-    """A node's process."""
+    """A pod's process."""
 
     process: "subprocess.Popen[bytes]"
     probe_url: str
+    liveness_url: str
 
 
 class Kubelet:
     """Serves one namespace; use it in a `with` statement."""
 
     def __init__(self, plane: ControlPlane, namespace: str, directory: Path) -> None:
-        # The number of ready pods at each poll.
+        # The number of ready nodes at each poll.
         self.ready_counts: list[int] = []
         self._plane = plane
         self._path = f"/api/v1/namespaces/{namespace}"
@@ -54,6 +57,11 @@ class Kubelet:
         self._pool.shutdown()
         self._running.result()
 
+    def is_live(self, pod: dict[str, Any]) -> bool:
+        """Return whether a pod runs, and its liveness probe passes."""
+        container = self._containers.get(pod["metadata"]["uid"])
+        return container is not None and _passes(container.liveness_url)
+
     def _run(self) -> None:
         try:
             while not self._stopped.wait(_POLL_SECONDS):
@@ -64,8 +72,9 @@ class Kubelet:
                 container.process.wait()
 
     def _poll(self) -> None:
-        pods = {pod["metadata"]["uid"]: pod for pod in self._plane.request(f"{self._path}/pods")["items"]}
-        self.ready_counts.append(sum(map(is_ready, pods.values())))
+        listed = self._plane.request(f"{self._path}/pods")["items"]
+        pods = {pod["metadata"]["uid"]: pod for pod in listed if application_of(pod) in (NODE, WORKER)}
+        self.ready_counts.append(sum(is_ready(pod) for pod in listed if application_of(pod) == NODE))
         for uid in self._containers.keys() - pods.keys():
             process = self._containers.pop(uid).process
             process.terminate()
@@ -83,25 +92,36 @@ class Kubelet:
 
     def _start(self, pod: dict[str, Any]) -> Container:
         name, (container,) = pod["metadata"]["name"], pod["spec"]["containers"]
-        claim = self._plane.request(f"{self._path}/persistentvolumeclaims/data-{name}")
-        secret = self._plane.request(f"{self._path}/secrets/redpaxos")["data"]
         mount = self._directory / pod["metadata"]["uid"]
-        mount_secret(pod["spec"], {key: base64.b64decode(value).decode() for key, value in secret.items()}, mount)
+        self._mount_secrets(pod, mount)
         for variable in container["env"]:
             variable.get("valueFrom", {}).get("fieldRef", {}).pop("apiVersion", None)  # The server adds this default.
         variables = environment_of(container, mount, name)
-        variables["REDPAXOS_DATA_DIR"] = str(self._directory / claim["metadata"]["uid"])
+        if application_of(pod) == NODE:
+            claim = self._plane.request(f"{self._path}/persistentvolumeclaims/data-{name}")
+            variables["REDPAXOS_DATA_DIR"] = str(self._directory / claim["metadata"]["uid"])
+        else:
+            variables["PYTHONPATH"] = str(self._directory / "images" / container["image"].rpartition(":")[2])
         # The tests' `kubectl exec` reads this file.
         (self._directory / f"{name}.env").write_text(shlex.join(f"{key}={value}" for key, value in variables.items()))
         address = f"127.0.0.1:{free_port()}"
         arguments = [word.replace("0.0.0.0:9400", address) for word in container["args"]]
-        assert address in arguments
+        assert arguments != container["args"]
         process = subprocess.Popen(
             [sys.executable, "-m", "redpaxos", *arguments],
             env=variables,
             preexec_fn=die_with(os.getpid()),  # noqa: PLW1509 - two system calls, which take no lock.
         )
-        return Container(process, f"http://{address}{container['readinessProbe']['httpGet']['path']}")
+        paths = (container[probe]["httpGet"]["path"] for probe in ("readinessProbe", "livenessProbe"))
+        return Container(process, *(f"http://{address}{path}" for path in paths))
+
+    def _mount_secrets(self, pod: dict[str, Any], mount: Path) -> None:
+        (volume,) = (volume for volume in pod["spec"]["volumes"] if volume["name"] == "secret")
+        for source in volume["projected"]["sources"] if "projected" in volume else [volume]:
+            name = source["secret"].get("name") or source["secret"]["secretName"]
+            data = self._plane.request(f"{self._path}/secrets/{name}")["data"]
+            files = {key: base64.b64decode(value).decode() for key, value in data.items()}
+            mount_secret({"volumes": [source]}, files, mount)
 
     def _report(self, pod: dict[str, Any], passes: bool) -> None:
         if pod["status"]["phase"] == "Running" and is_ready(pod) == passes:
@@ -110,6 +130,11 @@ class Kubelet:
         # The version keeps the report from reaching a new pod with the same name.
         body = {"metadata": {"resourceVersion": pod["metadata"]["resourceVersion"]}, "status": status}
         self._plane.request(f"{self._path}/pods/{pod['metadata']['name']}/status", body, "PATCH")
+
+
+def application_of(pod: dict[str, Any]) -> str:
+    """Return the name in a pod's labels."""
+    return pod["metadata"].get("labels", {}).get("app.kubernetes.io/name", "")
 
 
 def is_ready(pod: dict[str, Any]) -> bool:

@@ -1,5 +1,6 @@
 """The manifests, the rollout script and the manual's Kubernetes steps, with a real API server and real controllers."""
 
+import json
 import os
 import re
 import secrets
@@ -14,12 +15,26 @@ import pytest
 from tests.helpers.cluster import eventually
 from tests.helpers.servers import RedisServer
 from tests.project.kubernetes.control_plane import DEADLINE_SECONDS, control_plane
-from tests.project.kubernetes.kubelet import Kubelet, is_ready
-from tests.project.manual.pages import ROOT, blocks
+from tests.project.kubernetes.kubelet import NODE, WORKER, Kubelet, application_of, is_ready
+from tests.project.manual.pages import ROOT, blocks, read
 
 pytestmark = [pytest.mark.prove, pytest.mark.needs("Linux", "openssl")]
 
-NODES = "redpaxos-0 redpaxos-1 redpaxos-2"
+(NAMES,) = re.findall(r'NAMES="(.+?)"', read("docs/kubernetes.md"))
+SHOP = """
+import threading, pykka
+
+class Kitchen(pykka.ThreadingActor):
+    def on_start(self):
+        if "{tag}" == "hanging":
+            threading.Event().wait()
+
+    def on_receive(self, entry):
+        if entry.value == "hang" and "{tag}" == "latest":
+            threading.Event().wait()
+        with open("{record}", "a") as record:
+            record.write(f"{tag} {{entry.value}}\\n")
+"""
 # Without a kubelet the API server cannot execute a command in a pod, so it runs here with the pod's variables.
 PRELUDE = """set -euo pipefail
 kubectl() {
@@ -55,11 +70,14 @@ class Namespace:
         assert result.returncode == 0, f"{script}\n{result.stdout}{result.stderr}"
         return result.stdout
 
-    def pods(self):
+    def all_pods(self):
         return self.plane.request(f"/api/v1/namespaces/{self.name}/pods")["items"]
 
-    def tags(self):
-        return [pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in self.pods()]
+    def pods(self, application=NODE):
+        return [pod for pod in self.all_pods() if application_of(pod) == application]
+
+    def tags(self, application=NODE):
+        return [pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in self.pods(application)]
 
     def await_ready(self):
         eventually(lambda: sum(map(is_ready, self.pods())) == 3, DEADLINE_SECONDS)
@@ -81,7 +99,7 @@ def namespace(plane, tmp_path):
 
 
 def load_users(namespace, server, cluster):
-    for line in namespace.run(f"sh acl.sh {cluster} {NODES}").splitlines()[1:]:
+    for line in namespace.run(f"sh acl.sh {cluster} {NAMES}").splitlines()[1:]:
         server.cli("ACL", "SETUSER", *line.split()[1:])
 
 
@@ -93,7 +111,7 @@ def deployed(namespace):
         namespace.run(re.sub(r"(?s)redis = \[.*?\]", f'redis = "{server.url}"', setup) + "touch ca.pem")
         load_users(namespace, server, "main")
         (create,) = steps("docs/kubernetes.md", test_the_manifests_are_accepted)
-        namespace.run(f"sh acl.sh main {NODES} > users.acl\n{create}")
+        namespace.run(f"sh acl.sh main {NAMES} > users.acl\n{create}")
         namespace.await_ready()
         namespace.run("kubectl exec redpaxos-0 -- redpaxos kv put colour blue --timeout 60")
         yield server, kubelet
@@ -103,7 +121,9 @@ def deployed(namespace):
 def test_the_manifests_are_accepted(namespace, apply):
     for _ in range(2):
         namespace.run(f"{apply} -f kubernetes.yaml -f kubernetes-backup.yaml -f kubernetes-backup-reader.yaml")
-    eventually(lambda: len(namespace.pods()) == 4, DEADLINE_SECONDS)
+        namespace.run(f"{apply} -f kubernetes-worker.yaml")
+    # These are three nodes, the example of the gateway, the reader of backups and two workers.
+    eventually(lambda: len(namespace.all_pods()) == 7, DEADLINE_SECONDS)
 
 
 @pytest.mark.parametrize("apply", ["kubectl apply", "kubectl apply --server-side"])
@@ -142,6 +162,74 @@ def test_a_rollout_keeps_the_quorum_even_with_a_broken_image(namespace, deployed
     assert namespace.tags() == ["new"] * 3
     assert min(kubelet.ready_counts) == 2
     assert namespace.run("kubectl exec redpaxos-2 -- redpaxos kv get colour --timeout 60").strip() == "blue"
+
+
+@pytest.fixture
+def handled(namespace, deployed):
+    """Build three images of a worker, and return a function that lists the tag and value of each finished call."""
+    record = namespace.pods_directory / "handled"
+    record.touch()
+    for tag in ("latest", "hanging", "new"):
+        image = namespace.pods_directory / "images" / tag
+        image.mkdir(parents=True)
+        (image / "shop.py").write_text(SHOP.format(tag=tag, record=record))
+    return lambda: record.read_text().splitlines()
+
+
+def worker_commands():
+    (block,) = steps("docs/kubernetes.md", test_a_worker_that_hangs_in_its_start_replaces_nothing)
+    return block.splitlines(keepends=True)
+
+
+def with_image(tag):
+    return f"sed -i 's|/shop:.*|/shop:{tag}|' kubernetes-worker.yaml\n"
+
+
+def place_orders(namespace, values):
+    """Append each value to a stream of its own."""
+    lines = "".join(json.dumps({"stream": secrets.token_hex(8), "value": value}) + "\n" for value in values)
+    command = f"redpaxos log import - --id {secrets.token_hex(8)} --timeout 60"
+    namespace.run(f"kubectl exec -i redpaxos-0 -- {command} <<EOF\n{lines}EOF")
+
+
+def test_a_worker_that_hangs_in_its_start_replaces_nothing(namespace, deployed, handled):
+    server, kubelet = deployed
+    create, apply, wait = worker_commands()
+    namespace.run(create + apply + wait)
+    old = {pod["metadata"]["uid"] for pod in namespace.pods(WORKER)}
+    assert [file.name for uid in old for file in namespace.pods_directory.glob(f"{uid}/*.login")] == ["shop.login"] * 2
+    assert "user=shop" in str(server.cli("CLIENT", "LIST"))
+
+    namespace.run(with_image("hanging") + apply)
+    eventually(lambda: sum(map(kubelet.is_live, namespace.pods(WORKER))) == 3, DEADLINE_SECONDS)
+    assert "timed out" in namespace.run(f"! {wait.strip()} --timeout 10s 2>&1")
+    place_orders(namespace, range(50))
+    eventually(lambda: len(handled()) >= 50, DEADLINE_SECONDS)
+    assert {pod["metadata"]["uid"] for pod in namespace.pods(WORKER) if is_ready(pod)} == old
+
+    namespace.run(with_image("new") + apply)
+    place_orders(namespace, range(50, 100))
+    namespace.run(wait)
+    assert namespace.tags(WORKER) == ["new"] * 2
+    place_orders(namespace, range(100, 150))
+    eventually(lambda: len(handled()) >= 150, DEADLINE_SECONDS)
+    assert sorted(int(line.split()[1]) for line in handled()) == list(range(150))
+    assert {line.split()[0] for line in handled()} == {"latest", "new"}
+
+
+def test_a_stuck_worker_fails_its_liveness_probe_and_a_retry_resumes_its_streams(namespace, deployed, handled):
+    _, kubelet = deployed
+    create, apply, wait = worker_commands()
+    namespace.run("sed -i 's/=30$/=3/; s/replicas: 2/replicas: 1/' kubernetes-worker.yaml\n" + create + apply + wait)
+    (pod,) = namespace.pods(WORKER)
+    assert kubelet.is_live(pod)
+    place_orders(namespace, ["hang"] * 4)
+    eventually(lambda: not kubelet.is_live(pod), DEADLINE_SECONDS)
+    namespace.run(with_image("new") + apply + wait)
+    (pod,) = namespace.pods(WORKER)
+    retry = f"kubectl exec {pod['metadata']['name']} -- redpaxos consumer retry kitchen --timeout 60"
+    assert namespace.run(retry) == "resumed streams: 4\n"
+    eventually(lambda: handled() == ["new hang"] * 4, DEADLINE_SECONDS)
 
 
 def test_the_recovery_on_kubernetes_works_as_printed(namespace, deployed):

@@ -41,6 +41,7 @@ class Host:
             "%S": f"{root}/var/lib",
             "/opt/redpaxos/bin": sysconfig.get_path("scripts"),
             "-o redpaxos": f"-o {os.getuid()}",
+            "-o kitchen": f"-o {os.getuid()}",
             "-o redis": f"-o {os.getuid()}",
             "-g redpaxos": f"-g {os.getgid()}",
             "bind *": "bind 127.0.0.1",
@@ -115,10 +116,10 @@ class Host:
         for file in (folder / f"{template}{at}.service", *folder.glob(f"{unit}.service.d/*.conf")):
             parser.read_string(file.read_text().replace("%i", instance))
         service = parser["Service"]
-        variables = {}
+        variables = dict(word.split("=", 1) for word in self._localized(service.get("Environment", "")).split())
         if "EnvironmentFile" in service:
             lines = Path(self._localized(service["EnvironmentFile"])).read_text().splitlines()
-            variables = dict(line.split("=", 1) for line in lines)
+            variables |= dict(line.split("=", 1) for line in lines)
         command = Template(self._localized(service["ExecStart"])).safe_substitute(variables)
         (self.root / "var/lib" / service["StateDirectory"]).mkdir(parents=True, exist_ok=True)
         process = self._spawn(unit, shlex.split(command), **variables)

@@ -37,7 +37,7 @@ WRITTEN_URL = "redis://localhost:6379"
 _WRITTEN_PORT = re.compile(r"(?:(?<=127\.0\.0\.1:)|(?<=-p ))6380\b")
 _MEMBERS = ("n1", "n2", "n3")
 # These pages tell their reader to start the README's actors.
-_ON_ACTORS = ("docs/actors.md", "docs/tutorial.md")
+_ON_ACTORS = ("docs/tutorial.md",)
 _HERE = Path(__file__).resolve().parent
 _READY_SECONDS = _BLOCK_SECONDS = _SILENCE_SECONDS = 60.0
 _SUBSCRIBED_LINES = 3
@@ -171,7 +171,7 @@ class Reader:
             return
         self.server.start()
         if any(block.page in _ON_ACTORS for block in blocks):
-            (actors,) = (block for block in blocks_of("README.md") if block.mark == "nodes")
+            (actors,) = (block for block in blocks_of("README.md") if "actor run acceptor" in block.text)
             _, expected, printed = self._start_nodes(actors)
             assert matches(expected, printed), printed
             self._await_leader(len(self._nodes))
@@ -304,11 +304,15 @@ class Reader:
 
 
 def _await_lines(process: "subprocess.Popen[str]", expected: str) -> str:
-    """Wait until the process has printed these lines, among any others. Return them, or else all that it printed."""
+    """Wait until the process has printed these lines, among any others. Return them, or else all that it printed.
+
+    The parts around a line `…` may come in any order, because they may come from different threads.
+    """
+    parts = re.split(r"(?m)^…\n", expected)
     said = ""
     for line in _output(process) if expected else ():
         said += line
-        if matches(f"…\n{expected}", said):
+        if all(matches(f"…\n{part}…\n", said) for part in parts):
             return expected
     return said
 

@@ -14,7 +14,7 @@ from tests.helpers.inbox import wait_until
 from tests.helpers.servers import free_port
 from tests.helpers.tls import write_certificate
 from tests.project.manual.hosts import Host
-from tests.project.manual.pages import ROOT, blocks, prose, quoted, table
+from tests.project.manual.pages import ROOT, blocks, table
 from tests.project.manual.production import (
     await_agreement,
     connect_application,
@@ -87,6 +87,11 @@ class Site:
         host.run(f"{first_line} {variables} PORT={self.port_of(name)}\n{commands}")
         self.actors[name] = host
 
+    def start_worker(self, host):
+        port = self.port_of("kitchen")
+        host.run(printed("worker.conf").replace("9402", str(port)))
+        wait_until(lambda: is_ready(port), "the worker is ready", SECONDS)
+
     def await_ready(self):
         wait_until(lambda: all(is_ready(self.port_of(name)) for name in self.actors), "all actors are ready", SECONDS)
 
@@ -102,16 +107,21 @@ def site(tmp_path, monkeypatch):
 
 @pytest.mark.slow
 @pytest.mark.timeout(600)
-def test_the_actors_run_on_three_hosts_as_printed(site, monkeypatch):
+def test_the_actors_run_on_three_hosts_as_printed(site, monkeypatch, capfd):
     first, second, third = site.hosts
     monkeypatch.setenv("REDPAXOS_CONFIG", str(third.root / "etc/redpaxos/config.toml"))
     with redpaxos.connect(timeout=SECONDS) as client:
-        client.propose("blue")
+        client.propose({"item": "tea"})
         third.run("export NODE=n3")
         assert "the members are n1,n2,n3" in third.run(printed("$NODE.lost"))
         first.crash()
-        client.propose("red")
-        assert [entry.value for entry in client.log(node="l1", needs_quorum=True)] == ["blue", "red"]
+        client.propose({"item": "cake"})
+        assert [entry.value["item"] for entry in client.log(node="l1", needs_quorum=True)] == ["tea", "cake"]
+        site.start_worker(second)
+        wait_until(lambda: client.consumer("kitchen").status().next_revision == 3, "both are cooked", SECONDS)
+    second.run("systemctl stop redpaxos@kitchen")
+    assert re.findall(r"cooking (\w+)", capfd.readouterr().out) == ["tea", "cake"]
+    assert list((second.root / "var/lib/redpaxos/kitchen").iterdir()) == []
     second.run("systemctl start redpaxos-backup")
     assert len(list(second.root.glob("var/lib/redpaxos-backups/*.backup"))) == 1
 
@@ -164,7 +174,7 @@ def recover_from_the_loss_of_two_hosts(site):
 @pytest.mark.prove
 @pytest.mark.timeout(1200)
 def test_the_rotations_and_recoveries_work_on_actors_as_printed(site, monkeypatch, capfd, request):
-    """The tutorial's subclass cooks each order once, through a deploy and a disaster."""
+    """The tutorial's worker cooks each order once, through a deploy and a disaster."""
     first = site.hosts[0]
     cooked = []
 
@@ -186,19 +196,17 @@ def test_the_rotations_and_recoveries_work_on_actors_as_printed(site, monkeypatc
         rotate_the_applications_password(site, client)
         replace_the_learner_and_a_proposer(site, client)
 
-        (variables,) = [text for text in quoted(prose(PAGE)) if "KIND=shop:Orders" in text]
-        site.start(first, "shop", variables)
+        site.start_worker(first)
         order(client, "cake")
-        assert list(first.root.glob("var/lib/redpaxos/shop/shop.eph-*"))
-        first.run("systemctl restart redpaxos@shop")
+        first.run("systemctl restart redpaxos@kitchen")
         order(client, "soup")
-        site.actors.pop("shop").run("systemctl stop redpaxos@shop")
+        first.run("systemctl stop redpaxos@kitchen")
         await_agreement(client)
 
     recover_from_the_loss_of_two_hosts(site)
     assert set_cluster_id(printed("1i cluster_id"), site.hosts) != first_id
     site.await_ready()
-    first.run("systemctl start redpaxos@shop")
+    first.run("systemctl start redpaxos@kitchen")
     with connect_application(site.application, first, monkeypatch) as client:
         order(client, "bread")
         assert [entry.value["item"] for entry in client.log()] == cooked == ["tea", "cake", "soup", "bread"]

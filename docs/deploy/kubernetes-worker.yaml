@@ -1,0 +1,88 @@
+# A template that runs your own actor beside the cluster of kubernetes.yaml. docs/kubernetes.md has the steps.
+#
+# The pods are only clients. They keep no data, so you can scale them freely.
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: shop
+spec:
+  replicas: 2
+  # An old pod stops only after a new one is ready, so a build that cannot start replaces nothing.
+  strategy:
+    rollingUpdate: {maxUnavailable: 0, maxSurge: 1}
+  # After this long, `kubectl rollout status` fails for such a build.
+  progressDeadlineSeconds: 300
+  selector:
+    matchLabels: {app.kubernetes.io/name: shop}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: shop}
+    spec:
+      # Services whose names begin with "redpaxos" would set variables that look like options.
+      enableServiceLinks: false
+      automountServiceAccountToken: false
+      # Keep this at least five seconds above --stop-timeout, or a deploy repeats entries.
+      terminationGracePeriodSeconds: 40
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        seccompProfile: {type: RuntimeDefault}
+      containers:
+        - name: worker
+          image: registry.example/shop:latest
+          args:
+            - consumer
+            - run
+            - kitchen
+            - --handler=shop:Kitchen
+            - --concurrency=4
+            - --time-limit=30
+            - --retry-parked=60
+            - --stop-timeout=30
+            - --http=0.0.0.0:9400
+            - --log-format=json
+          # Commands read these too: kubectl exec deployment/shop -- redpaxos consumer ls
+          env:
+            - {name: REDPAXOS_CONFIG, value: /etc/redpaxos/config.toml}
+            - {name: REDPAXOS_CREDENTIALS_FILE, value: /etc/redpaxos/shop.login}
+          ports:
+            - {name: http, containerPort: 9400}
+          # /live fails if all actors hang beyond --time-limit, but not during an outage of the cluster.
+          # After such a restart, resume the streams of those calls with `redpaxos consumer retry kitchen`.
+          livenessProbe:
+            httpGet: {path: /live, port: http}
+            periodSeconds: 10
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # /ready waits until every actor's on_start has returned, and the worker has joined its consumer.
+          readinessProbe:
+            httpGet: {path: /ready, port: http}
+            periodSeconds: 5
+            timeoutSeconds: 5
+          resources:
+            requests: {cpu: 100m, memory: 256Mi}
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts:
+            - {name: secret, mountPath: /etc/redpaxos, readOnly: true}
+            # This is only for your own code.
+            - {name: tmp, mountPath: /tmp}
+      volumes:
+        - name: secret
+          projected:
+            defaultMode: 288 # 0440
+            sources:
+              # Your code must not see the nodes' logins.
+              - secret:
+                  name: redpaxos
+                  items:
+                    - {key: config.toml, path: config.toml}
+                    - {key: ca.pem, path: ca.pem}
+                    - {key: secret, path: secret}
+              - secret: {name: shop}
+        - name: tmp
+          emptyDir: {}
