@@ -17,7 +17,8 @@ from rich.text import Text
 
 PICTURE = Path(__file__).resolve().parent.parent / "demo.svg"
 _COLUMNS = 92
-_AFTERWORD = "  Next steps:"
+CHAPTERS = range(2, 5)
+"""The numbers of the chapters that the picture shows: publish, handle, and kill."""
 
 
 def main() -> None:
@@ -34,8 +35,9 @@ def main() -> None:
 
 
 def draw(printed: str) -> str:
-    """Return the demo's output as SVG, up to the commands that the user can try next."""
-    shown = printed.partition(f"\n{_AFTERWORD}")[0].strip("\n")
+    """Return the CHAPTERS of the demo's output as SVG."""
+    paragraphs = printed.strip("\n").split("\n\n")  # The title comes first, and then each chapter.
+    shown = "\n\n".join(paragraphs[number] for number in CHAPTERS)
     console = Console(record=True, width=_COLUMNS, file=StringIO(), force_terminal=True, highlight=False)
     console.print(Text.from_ansi(shown))
     template = re.sub(r"@font-face \{\{.*?\}\}", "", CONSOLE_SVG_FORMAT, flags=re.DOTALL)

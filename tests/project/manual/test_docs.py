@@ -7,6 +7,7 @@ from xml.etree import ElementTree
 import pytest
 
 from docs.drawing.ladders import SCENES, redrawn
+from docs.drawing.picture import CHAPTERS
 from tests.project.manual.pages import PAGES, quoted, read
 from tests.verification.transcripts.scripts import LADDERS, TRAPS
 
@@ -80,8 +81,10 @@ def test_every_module_and_path_that_a_page_tells_to_run_exists() -> None:
 def test_the_picture_tells_the_demos_story() -> None:
     picture = "".join(ElementTree.parse(DOCS / "demo.svg").getroot().itertext()).replace("\N{NO-BREAK SPACE}", " ")
     story = (ROOT / "redpaxos" / "cli" / "demo" / "actor_story.py").read_text(encoding="utf-8")
-    for chapter in re.findall(r'\.chapter\("(.+)"\)', story):
-        assert chapter in picture, f"python -m docs.drawing.picture draws {chapter!r}"
+    shown = re.findall(r"(\d)  (\w.+?) ─", picture)
+    assert [int(number) for number, _ in shown] == list(CHAPTERS)
+    for _, chapter in shown:
+        assert f'.chapter("{chapter}")' in story, "python -m docs.drawing.picture draws the present chapters"
 
 
 def test_every_file_that_a_page_names_exists() -> None:
