@@ -34,12 +34,12 @@ APPLICATION = {
     "actors.py": "NAME = 'the actors of a play'\n",
     "transport/__init__.py": "NAME = 'lorries'\n",
     "paxos/island.py": "NAME = 'south of Corfu'\n",  # A namespace package: it has no __init__.py.
-    "shop.py": """
+    "billing.py": """
 import os
 from datetime import timedelta
 from celery import Celery
 
-app = Celery("shop", broker=os.environ["REDPAXOS_REDIS"])
+app = Celery("billing", broker=os.environ["REDPAXOS_REDIS"])
 app.conf.beat_schedule = {"invoices": {"task": "send", "schedule": timedelta(seconds=1)}}
 """,
 }
@@ -210,7 +210,7 @@ with redpaxos.connect({redis_server.url!r}, cluster="installed") as client:
     print(client.kv.get("played by").value.decode(), *(entry.value for entry in client.log()), sep=", ")
 """
     assert environment.run("python", "-c", program) == "the actors of a play, Hello, Paxos!\n"
-    beat = ["celery", "-A", "shop", "beat", "-S", "redpaxos.celery:Scheduler", "-l", "info", "--pidfile", ""]
+    beat = ["celery", "-A", "billing", "beat", "-S", "redpaxos.celery:Scheduler", "-l", "info", "--pidfile", ""]
     await_line(
         environment.start("redpaxos", "lock", "run", "beat", "--", *beat, **variables), "Sending due task invoices"
     )

@@ -81,7 +81,7 @@ def test_every_module_and_path_that_a_page_tells_to_run_exists() -> None:
 def test_the_picture_tells_the_demos_story() -> None:
     picture = "".join(ElementTree.parse(DOCS / "demo.svg").getroot().itertext()).replace("\N{NO-BREAK SPACE}", " ")
     story = (ROOT / "redpaxos" / "cli" / "demo" / "actor_story.py").read_text(encoding="utf-8")
-    shown = re.findall(r"(\d)  (\w.+?) ─", picture)
+    shown = re.findall(r"(\d) *(\w.+?) *─", picture)
     assert [int(number) for number, _ in shown] == list(CHAPTERS)
     for _, chapter in shown:
         assert f'.chapter("{chapter}")' in story, "python -m docs.drawing.picture draws the present chapters"
