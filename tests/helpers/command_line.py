@@ -2,11 +2,14 @@
 
 import json
 import os
+import re
 import signal
 import sys
 import threading
 from collections.abc import Callable
+from contextlib import closing
 from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
 from typing import IO, Any
 
@@ -117,6 +120,20 @@ class Command(NodeProcess):
         self.out = Output(self.pipe) if is_read else self.log
         held.callback(self.pipe.close)
         held.callback(self.end, signal.SIGKILL)
+
+    def address(self):
+        self.log.await_text("serves http://")
+        return re.search(r"serves http://([^/]+)/", self.log.read_text())[1]
+
+    def get(self, path):
+        with closing(HTTPConnection(self.address(), timeout=DEADLINE_SECONDS)) as connection:
+            connection.request("GET", path)
+            response = connection.getresponse()
+            return response.status, response.read().decode()
+
+    def probes(self):
+        """Return the statuses of /live and /ready."""
+        return self.get("/live")[0], self.get("/ready")[0]
 
 
 StartNode = Callable[..., NodeProcess]
