@@ -12,6 +12,7 @@ from collections import defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 
 from msgspec import Raw, Struct
+from msgspec.structs import replace
 
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.headers import bare
@@ -247,9 +248,15 @@ class _Judge:
         if proposal.is_call:
             return True
         if refusal.is_about_size or _is_ahead(proposal.append, refusal):
-            return proposal.copy_count == 1 and not self._is_delayed(proposal, refusal, entry)
+            return self._is_sent_once(proposal) and not self._is_delayed(proposal, refusal, entry)
         # Without an id, each copy is a request of its own.
-        return bool(entry.id) or proposal.copy_count == 1
+        return bool(entry.id) or self._is_sent_once(proposal)
+
+    def _is_sent_once(self, proposal: Proposal) -> bool:
+        """Return whether a proposal has a single copy. With an id, a copy may have other headers or another reply."""
+        append = proposal.append
+        senders = self._senders[_content_of(append)] if append.id else [proposal]
+        return sum(each.copy_count for each in senders if replace(each.append, values=append.values) == append) == 1
 
 
 def _is_ahead(append: Append, refusal: Answer) -> bool:

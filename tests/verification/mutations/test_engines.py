@@ -10,7 +10,7 @@ from redpaxos.simulation.runs.drawing import picture
 from redpaxos.simulation.runs.minimize import Minimizer, size
 from redpaxos.simulation.runs.simulation import Result, run
 from tests.verification.mutations import engines
-from tests.verification.mutations.catalogue import erasures
+from tests.verification.mutations.catalogue import answers, erasures
 from tests.verification.mutations.catalogue.all import BY_NAME, MUTANTS
 from tests.verification.mutations.ledger import LEAST_FOUND, OWN_TEST, found_by_engines, read, table
 from tests.verification.mutations.mutant import Mutant, mutated
@@ -52,6 +52,10 @@ def test_each_entry_of_the_ledger_has_either_engines_or_its_own_test():
 
 def test_an_engine_catches_the_mutant_of_each_rule_of_erasures():
     assert {mutant.name for mutant in erasures.MUTANTS} <= found_by_engines(LEDGER).keys()
+
+
+def test_the_checker_of_answers_has_a_seed_for_each_guessed_answer():
+    assert all(LEDGER[mutant.name]["answers"] for mutant in answers.MUTANTS)
 
 
 def test_a_mutant_that_only_its_own_test_catches_does_not_count_as_found():

@@ -93,7 +93,7 @@ _APPENDS = (
     ),
     Mutant(
         "a client is told that an earlier request's entries are new",
-        "CommandHandler._queue_or_answer",
+        "CommandResponder._answer_found",
         "is_repeat=True",
         "is_repeat=False",
         "a client learns that its id was already used",
