@@ -110,7 +110,7 @@ class TransportStats:
     oversize: int  # Payloads dropped because they were over the limit.
     loss: str = ""  # Why a connection was last lost, and the remedy if one is known.
     cuts: int = 0  # How often a server closed only the subscribing connection, as Redis does to a slow subscriber.
-    denied: tuple[str, ...] = ()  # The channels on which an ACL has recently denied a publish, each with its server.
+    denied: tuple[str, ...] = ()  # The channels that were recently denied. For Redis, each is named with its server.
     may_publish: bool = True  # False if every connected server denies the probe (redis/permissions.py).
 
     @property

@@ -52,6 +52,16 @@ class PubSub(Protocol):
     Also raise in `publish` for a larger payload: a frame is split only after that. The class `Transport` of a module
     `redpaxos_NAME`, and its subclasses, need not raise, because their frames are split beforehand.
 
+    redpaxos makes one call at a time, and none after `close`. `deliver` may call `publish` and `close`, which then must
+    not wait for the delivering thread.
+
+    With a URL, a process opens several instances, each behind a queue of 64 MiB. An instance is also replaced if its
+    constructor or `subscribe` raises, or if no heartbeat returns for 15 s. That pauses while eight instances are stuck
+    in a call. A command that cannot connect fails immediately.
+
+    A transport that a URL selects may list the channels that its broker currently denies in `denied_by_broker`.
+    `status` and `doctor` name them, and a denied subscription that ends in `*` fails `/ready`.
+
     redpaxos filters deliveries by channel, serialises calls, splits larger frames and wraps errors. It does none of
     this if it is passed a transport with a `publish_together` method. Such a transport must implement the whole
     interface in transport/base.py itself.

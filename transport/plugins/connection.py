@@ -27,6 +27,14 @@ _FRAME_BYTES = 512
 _LOG_PAUSE_SECONDS = 60.0
 
 
+def _denied_channels(instance: PubSub) -> tuple[str, ...]:
+    """Return the channels in a plug-in's optional `denied_by_broker`. A mistake in it must not end the connection."""
+    with suppress(Exception):
+        channels = getattr(instance, "denied_by_broker", ())
+        return tuple(sorted(channel for channel in channels if channel.startswith("redpaxos:")))
+    return ()
+
+
 class Connection:
     """One instance of a plug-in, and the calls that wait for it. Only one thread at a time may queue calls."""
 
@@ -50,6 +58,8 @@ class Connection:
         self.error = ""  # The last exception since the last echo.
         self.round_trips = RoundTrips()
         self.sent_count = 0
+        self.disconnected_count = 0  # The heartbeats that raised ConnectionError since a publish last succeeded.
+        self.denied: tuple[str, ...] = ()  # `denied_by_broker`, as of the last heartbeat or subscription.
         # Each confirmed subscription counts as both, since no heartbeat is sent while subscribe() waits.
         self.received_count = 0
         self.echo_count = 0
@@ -120,6 +130,7 @@ class Connection:
     def _subscribe(self, name: str, deliver: Deliver, done: threading.Event, instance: PubSub) -> None:
         self.current_call = f"subscribe({name!r})".replace(self._echo_channel, f"{ECHO_PREFIX}…")
         instance.subscribe(name, partial(self._receive, name, deliver))
+        self.denied = _denied_channels(instance)
         self.current_call = ""
         self.received_count += 1
         self.echo_count += 1
@@ -139,6 +150,7 @@ class Connection:
     def _beat(self, instance: PubSub) -> None:
         now = time.monotonic()
         self._beat_at = now + BEAT_SECONDS
+        self.denied = _denied_channels(instance)
         self.round_trips.sending(now)
         self._publish(instance, self._echo_channel, b".")
 
@@ -149,10 +161,14 @@ class Connection:
             instance.publish(channel, payload)
         except Exception as error:
             self._note_error(error)
+            if channel == self._echo_channel and isinstance(error, ConnectionError):
+                self.disconnected_count += 1
             if time.monotonic() - self._logged_at >= _LOG_PAUSE_SECONDS:
                 self._logged_at = time.monotonic()
                 line = "%s: dropped a payload on %r: %s"
                 _log.warning(line, self._plugin.name, channel, self.error, extra={"event": "payload_dropped"})
+        else:
+            self.disconnected_count = 0
         self.current_call = ""
         self.sent_count += 1
 

@@ -12,19 +12,32 @@ _DELIMITER = re.compile(r"[/?#@:;,\[\]\s]")
 
 def public_name(url: str) -> str:
     """Return a URL's scheme, and its hosts if they cannot be part of a password."""
+    return f"{url.partition('://')[0].lower()}://{','.join(map(_hosts, _servers(url)))}"
+
+
+def _servers(url: str) -> list[str]:
+    """Return what follows each scheme in a list such as `a://b,a://c`, or the scheme of a single URL."""
     scheme, _, rest = url.partition("://")
-    found = _HOSTS.fullmatch(rest)
-    hosts = found[1] if found and all(map(_HOST.fullmatch, found[1].split(","))) else "…"
-    return f"{scheme.lower()}://{hosts}"
+    servers = rest.split(f",{scheme}://")
+    # If only some parts have a login, the separator may be inside a password.
+    return servers if len({"@" in server for server in servers}) == 1 else [rest]
+
+
+def _hosts(server: str) -> str:
+    found = _HOSTS.fullmatch(server)
+    return found[1] if found and all(map(_HOST.fullmatch, found[1].split(","))) else "…"
+
+
+def _password(server: str) -> str:
+    # Without an @, what is no valid host may be a login whose host was forgotten.
+    is_bare_login = "@" not in server and _hosts(server) == "…"
+    user, _, password = (server if is_bare_login else server.rpartition("@")[0]).partition(":")
+    return password or user  # A user without a password may be a token.
 
 
 def describe_error(error: BaseException, url: str) -> str:
     """Return an error's type and message on one line, without the credentials of the URL."""
-    rest = url.partition("://")[2]
-    # Without an @, what is no valid host may be a login whose host was forgotten.
-    is_bare_login = "@" not in rest and public_name(url).endswith("…")
-    user, _, password = (rest if is_bare_login else rest.rpartition("@")[0]).partition(":")
-    given = [password or user, *_SECRET_OPTION.findall(url)]  # A user without a password may be a token.
+    given = [*map(_password, _servers(url)), *_SECRET_OPTION.findall(url)]
     secrets = {decode(secret) for secret in given for decode in (str, unquote, unquote_plus)}
     secrets |= {quoted for each in secrets for quoted in (repr(each)[1:-1], repr(each.encode(errors="replace"))[2:-1])}
     # A parser cuts a password at an unescaped delimiter, and may then quote a part as the host or the port.

@@ -26,6 +26,8 @@ _log = logging.getLogger(__name__)
 # These are longer than for Redis, because a library's buffers may delay the echo.
 SILENCE_SECONDS = 5.0
 LOST_ECHO_SECONDS = 15.0
+DISCONNECTED_COUNT = 2
+"""A silent connection is replaced sooner, once this many heartbeats in a row have raised ConnectionError."""
 CONNECT_SECONDS = 180.0
 """How long a constructor may block. Some libraries retry there for minutes while the broker is down."""
 BLOCKED_COUNT = 8
@@ -103,7 +105,9 @@ class PluginTransport:
         name = self._plugin.name
         server = ServerStats(name, self._problem, self._recent_sent_count, trips.recent_seconds, trips.best_seconds)
         count = max(0, self._connect_count - 1)
-        return TransportStats((server,), count, gaps=count, oversize=self._sizes.rejected_count, loss=self._loss)
+        oversize = self._sizes.rejected_count
+        denied = () if server.problem else self._connection.denied
+        return TransportStats((server,), count, gaps=count, oversize=oversize, loss=self._loss, denied=denied)
 
     def close(self) -> None:
         if os.getpid() != self._process:
@@ -218,7 +222,10 @@ class PluginTransport:
             now += BEAT_SECONDS
             if connection.echo_count != echo_count:
                 tracker.sent(now)  # The timeouts now apply to the next heartbeat.
-            if tracker.is_lost(now, idle=connection.received_count == received_count):
+            is_silent = connection.received_count == received_count
+            if is_silent and connection.disconnected_count >= DISCONNECTED_COUNT:
+                break
+            if tracker.is_lost(now, idle=is_silent):
                 call = connection.current_call
                 if call and connection.sent_count == sent_count:
                     return f"{call} has not returned"

@@ -82,6 +82,13 @@ def test_doctor_finds_an_undeclared_limit_and_denied_channels(broker, monkeypatc
     eventually(lambda: verdicts(broker).get("channels") == "failed")
 
 
+def test_doctor_warns_of_a_denied_ephemeral_name(broker, monkeypatch):
+    monkeypatch.setattr(checks, "WAIT_SECONDS", 0.1)
+    publish = broker.kind.publish
+    broker.kind.publish = lambda self, channel, payload: ".eph-" in channel or publish(self, channel, payload)
+    eventually(lambda: verdicts(broker).items() >= {"channels": "warning", "payload": "ok"}.items())
+
+
 @pytest.fixture
 def redpaxos_transport(broker):
     return broker.url

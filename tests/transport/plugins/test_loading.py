@@ -70,6 +70,9 @@ def test_a_broken_module_gets_a_clear_error(tmp_path, monkeypatch, source, reaso
         ("Sesame#x@host", "host sesame"),
         ("app:sesame\\ä@host", repr("sesame\\ä".encode())),
         ("app:x@a,toy://app:sesame@b", "sesame"),
+        ("app:sesame@a,toy://app:x@b", "sesame"),
+        ("app:sesame,toy://x@b", "sesame"),
+        ("a,toy://app:sesame", "port 'sesame'"),
         ("host?password=x@sesame", "x@sesame"),
         ("host;token=sesame", "sesame"),
         ("app:sesame", "port 'sesame'"),
@@ -80,3 +83,9 @@ def test_credentials_are_hidden_however_a_library_quotes_them(rest, quoted):
     shown = public_name(url) + describe_error(ValueError(f"{url} is wrong: {quoted}"), url)
     assert "is wrong" in shown
     assert "sesame" not in shown.lower()
+
+
+@pytest.mark.parametrize("url", ["toy://a:1,b:2", "toy://a:1,toy://b:2", "toy://app:xx@a:1,toy://app:zz@b:2"])
+def test_the_hosts_of_a_list_are_shown(url):
+    assert public_name(url) == "toy://a:1,b:2"
+    assert describe_error(OSError("toy: a:1 is down"), url) == "OSError: toy: a:1 is down"
