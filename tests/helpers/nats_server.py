@@ -1,5 +1,7 @@
 """A nats-server with its default settings on the loopback, and clusters that use it through the example transport."""
 
+import json
+import signal
 import socket
 from pathlib import Path
 
@@ -26,6 +28,15 @@ class NatsServer:
         with (self._directory / "nats.txt").open("ab") as log:
             self._process = start_child(command, log.fileno())
         eventually(self._is_listening)
+
+    def configure(self, **settings):
+        """Start the server with these settings, or make the running server reload them."""
+        file = self._directory / f"nats-{self.port}.conf"
+        file.write_text("".join(f"{name}: {json.dumps(value)}\n" for name, value in settings.items()))
+        if self._process is None or self._process.poll() is not None:
+            self.start("--config", str(file))
+        else:
+            self._process.send_signal(signal.SIGHUP)
 
     def freeze(self):
         """Suspend the server, whose connections stay open."""

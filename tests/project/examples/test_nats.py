@@ -3,23 +3,29 @@
 import asyncio
 import gc
 import json
+import re
 import shlex
 import shutil
+import ssl
 import subprocess
 import time
 from contextlib import ExitStack, closing, suppress
 from functools import partial
-from http.client import HTTPConnection
 from importlib import import_module
 
 import pytest
 
 import redpaxos
+from redpaxos.admin.doctor import examine
 from redpaxos.paxos.settings import Settings
 from redpaxos.testing.contract import TransportContract
 from redpaxos.testing.deadlines import run_within
+from redpaxos.testing.inbox import Inbox
+from redpaxos.transport.open import find_servers
 from tests.helpers.cluster import ACTORS, DEADLINE_SECONDS, Cluster, eventually
+from tests.helpers.load import Load, working
 from tests.helpers.nats_server import NatsServer
+from tests.helpers.ready_probe import has_answer
 from tests.helpers.servers import free_port
 from tests.project.examples.programs import ENVIRONMENT, EXAMPLES, run
 from tests.project.manual.pages import blocks
@@ -61,14 +67,6 @@ class Actors:
     def ask(self, **request):
         """Publish a request with NATS's own client until it gets a definite answer."""
         return asyncio.run(ask(self.cluster.url, request))
-
-
-def has_answer(port, status, text):
-    with suppress(OSError), closing(HTTPConnection("127.0.0.1", port, timeout=DEADLINE_SECONDS)) as connection:
-        connection.request("GET", "/ready")
-        response = connection.getresponse()
-        return text in response.read().decode() and response.status == status
-    return False
 
 
 async def ask(url, request, first=b""):
@@ -186,6 +184,137 @@ def test_doctor_tells_a_right_password_from_a_wrong_one_and_shows_neither(broker
     assert "1,048,576 bytes arrive" in right
     assert "Authorization Violation" in wrong
     assert "sesame" not in right + wrong
+
+
+@pytest.mark.processes
+@pytest.mark.parametrize("fault", ["close", pytest.param("freeze", marks=pytest.mark.prove)])
+def test_six_actors_on_three_servers_keep_writing_when_any_one_dies(broker, tmp_path, fault):
+    with ExitStack() as stack:
+        servers = [broker, *(stack.enter_context(closing(NatsServer(tmp_path))) for _ in range(2))]
+        routes = {server: f"nats://127.0.0.1:{free_port()}" for server in servers}
+
+        def start(server):
+            server.start("--cluster_name", "c", "--cluster", routes[server], "--routes", ",".join(routes.values()))
+
+        for server in servers:
+            start(server)
+        cluster = stack.enter_context(broker.cluster(ACTORS))
+        for number, name in enumerate(cluster.roles):  # Each server gets two actors.
+            cluster.url = ",".join(servers[(number + step) % 3].url for step in range(3))
+            cluster.start(name)
+        client = stack.enter_context(redpaxos.connect(cluster.url, cluster="test", timeout=DEADLINE_SECONDS))
+        load = Load(client)
+        with working(load.propose, load.add) as await_more:
+            await_more(3)
+            for server in servers:
+                getattr(server, fault)()
+                eventually(lambda: len(client.status(timeout=0.5)) == 6)
+                await_more(10)
+                command(cluster.url, "propose", "1", "--timeout", "60")
+                server.close()
+                start(server)
+        load.require_nothing_lost(cluster)
+
+
+def allow(broker, *, without=""):
+    """Give the user the subjects that the manual lists, except those that contain `without`. Return its URL."""
+    manual = (EXAMPLES.parent / "docs/transports.md").read_text()
+    permissions = {"publish": [], "subscribe": []}
+    for subjects, actions in re.findall(r"^\|.*\| (`redpaxos\..*) \| (.*) \|$", manual, re.MULTILINE):
+        for action in actions.split(", "):
+            names = re.findall(r"`(.+?)`", subjects)
+            permissions[action] += [name for name in names if not without or without not in name]
+    broker.configure(authorization={"users": [{"user": "app", "password": "sesame", "permissions": permissions}]})
+    return broker.url.replace("//", "//app:sesame@")
+
+
+def channels_finding(url):
+    return next(each for each in examine(find_servers(url)[0], "demo", "p1") if each.check == "channels")
+
+
+@pytest.mark.parametrize(
+    ("without", "verdict", "text"),
+    [("", "ok", ""), ("propose", "failed", "redpaxos:demo:propose"), ("reply", "warning", "redpaxos:demo:reply:*")],
+)
+def test_doctor_names_a_denied_channel(broker, without, verdict, text):
+    found = channels_finding(allow(broker, without=without))
+    assert found.verdict == verdict
+    assert text in found.text
+
+
+@pytest.mark.prove
+def test_doctor_finds_a_limit_on_subscriptions(broker):
+    broker.configure(max_subscriptions=4)
+    found = channels_finding(broker.url)
+    assert found.verdict == "failed"
+    assert "subscriptions" in found.text
+
+
+def test_each_denied_subject_is_logged_once_and_a_subscription_returns_with_its_permission(broker, caplog, monkeypatch):
+    monkeypatch.setattr("redpaxos_nats.RESUBSCRIBE_SECONDS", 0.1)
+    monkeypatch.setattr("redpaxos_nats.REMEMBER_SECONDS", 3600)
+    inbox = Inbox()
+    pattern, channel = "redpaxos:{demo.0}:A1:*", "redpaxos:{demo.0}:A1:p1"
+    with closing(import_module("redpaxos_nats").Transport(allow(broker))) as transport:
+        transport.subscribe(pattern, inbox.deliver)
+        allow(broker, without="{")
+        eventually(lambda: transport.denied_by_broker == [pattern.lower()])
+        for denied in (channel, channel, "other"):
+            transport.publish(denied, b"lost")
+        eventually(lambda: "other" in transport.denied_by_broker)
+        allow(broker)
+        eventually(lambda: transport.publish(channel, b"back") or set(inbox.payloads) == {b"back"})
+        eventually(lambda: pattern.lower() not in transport.denied_by_broker)
+    assert re.findall(r"NATS denies a (\w+) to '(.+)':", caplog.text) == [
+        ("subscription", "redpaxos.{demo:0}.a1.>"),
+        ("publish", "redpaxos.{demo:0}.a1.p1"),
+        ("publish", "other"),
+    ]
+
+
+def test_a_slow_consumer_is_logged(broker, caplog):
+    broker.start()
+    with closing(import_module("redpaxos_nats").Transport(broker.url)) as transport:
+        transport.client.subscribe = partial(transport.client.subscribe, pending_bytes_limit=10)
+        transport.subscribe("news", Inbox().deliver)
+        transport.publish("news", bytes(100))
+        eventually(lambda: "NATS drops messages on 'news'" in caplog.text)
+
+
+@pytest.mark.parametrize(
+    ("options", "login"),
+    [
+        ("--user a@b --pass p@s/:,", "a%40b:p%40s%2F%3A%2C"),
+        ("--user app --pass a,b%41", "app:a,b%41"),
+        ("--auth to/ken", "to%2Fken"),
+    ],
+)
+def test_a_login_is_decoded_and_serves_every_host(broker, tmp_path, options, login):
+    broker.start(*options.split())
+    hosts = f"127.0.0.1:{NatsServer(tmp_path).port},127.0.0.1:{broker.port}"  # The first server is down.
+    connect = import_module("redpaxos_nats").Transport
+    connect(f"nats://{login}@{hosts}").close()
+    with pytest.raises(Exception, match="Authorization Violation"):
+        connect(f"nats://{login}x@{hosts}")
+
+
+@pytest.mark.needs("openssl")
+def test_a_url_can_demand_tls_with_a_trusted_certificate(broker, tmp_path, monkeypatch):
+    connect = import_module("redpaxos_nats").Transport
+    url = broker.url.replace("nats:", "nats+tls:")
+    broker.start()
+    with pytest.raises(import_module("nats").errors.SecureConnWantedError):
+        connect(url)
+    with pytest.raises(ValueError, match="must begin with"):
+        connect(url.replace("tls", "tsl"))
+    broker.close()
+    create = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN=nats -addext subjectAltName=IP:127.0.0.1"
+    subprocess.run([*create.split(), "-keyout", "key", "-out", "cert"], cwd=tmp_path, check=True, capture_output=True)
+    broker.configure(tls={"cert_file": str(tmp_path / "cert"), "key_file": str(tmp_path / "key"), "timeout": 60})
+    with pytest.raises(ssl.SSLCertVerificationError):
+        connect(url)
+    monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "cert"))
+    connect(url).close()
 
 
 def test_the_manual_runs_three_actors_on_nats(broker, tmp_path):
