@@ -31,7 +31,8 @@ def examine_broker(plugin: Plugin, cluster: str, node: str, far_seconds: float) 
         yield Finding("connection", "ok", "heartbeats come back from the broker")
         yield judge_round_trip(server.round_trip_seconds or 0.0, far_seconds)
         channels = _channels(plugin, transport, cluster, node)
-        if channels.verdict == "ok" and (ephemeral := sample_name(node)):
+        ephemeral = sample_name(node)
+        if ephemeral and channels.verdict == "ok":
             # A broker may disconnect a denied client, which must not fail the check of the payload.
             with closing(PluginTransport(plugin, WAIT_SECONDS)) as second:
                 found = _channels(plugin, second, cluster, ephemeral)
