@@ -2,7 +2,23 @@
 
 A fixed timeout buries a slow link or a slow actor under copies, each of which delays the next answer further. So the
 timeout follows the time that recent answers have taken, and some also grow with each retry. Where answers are prompt, a
-lost message is still retried after the first timeout. docs/internals/protocol.md#retry-timers lists the timers.
+lost message is still retried after the first timeout. A client that has waited for a third of its call's timeout
+retries faster, so that a long estimate cannot use up the call. A node does not know that timeout, and probes instead.
+
+    what is sent again                            first timeout              backs off          adapts
+    Prepare and Accept                            0.25 s without progress    for decrees        probes, from 16 KiB
+    a request for slots or a snapshot             0.05 to 0.25 s             after duplicates   probes
+    a row's repair, or a new member's votes       1 s                        no                 yes
+    registration and bootstrap                    up to 0.25 s               yes                no
+    a client's commands and operations            0.25 s; imports 1 s        yes                only commands
+    a client's query, or closing a session        up to 0.25 s               yes                no
+    a client's request for a page of the log      0.25 to 1 s                if linearizable    yes
+    backups, status, maintenance and leadership   0.1 to 1 s                 no                 yes
+
+These keep their intervals: heartbeats, confirmations, searches for the leader, a handover, the renewals of polls and
+watches, and the checks of clocks, stores and digests. So do small proposals, because an actor's inbox drops copies. A
+proposal is repeated to a thrifty quorum only once. A second Redis server can let a probe overtake a large message,
+which costs copies.
 
 Callers pass in the time, in seconds of a monotonic clock.
 """
