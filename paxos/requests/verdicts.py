@@ -58,7 +58,7 @@ Verdict = Literal["committed", "differs"] | Refusal | Rejected | Unknown
 DECIDED_BEFORE = Unknown("another leader may have decided this request already")
 
 
-def decide(command: LogCommand, evidence: Evidence, *, is_own: bool = False, is_trimmed: bool = False) -> Verdict:
+def decide(command: LogCommand, evidence: Evidence, is_own: bool = False, is_trimmed: bool = False) -> Verdict:
     """Return what the evidence proves about a request.
 
     `is_own` says that the evidence is from the slot that this node proposed for this very request. With `is_trimmed`,

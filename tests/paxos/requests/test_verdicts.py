@@ -92,6 +92,19 @@ def test_a_slot_of_a_past_term_does_not_answer_a_later_request():
     assert node.answers() == ["unknown"]
 
 
+@pytest.mark.parametrize(
+    ("other", "ballot", "answer"), [(RED, FIRST, 1), (GREEN, FIRST, "unknown"), (RED, COMPETING_BALLOT, "unknown")]
+)
+def test_a_deposed_leader_recognizes_its_entry_unless_it_has_proposed_an_equal_one(other, ballot, answer):
+    node = Proposer()
+    node.lead()
+    node.publish(GREEN)
+    node.publish(other, "other")
+    node.receive(Deposed(COMPETING_BALLOT))
+    node.execute(GREEN, ballot=ballot)
+    assert node.answers() == [answer]
+
+
 def test_a_withdrawn_request_does_not_get_the_entry_of_an_equal_one_in_flight():
     node = Proposer()
     node.lead()
