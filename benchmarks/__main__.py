@@ -284,6 +284,33 @@ def events(*, rounds: int, commands: int, json_path: Path | None, data_dir: Path
 
 
 @main.command()
+@click.option("--rounds", default=3, show_default=True, type=click.IntRange(1), help="For each comparison.")
+@click.option("--orders", default=8000, show_default=True, type=click.IntRange(100), help="In a backlog or a burst.")
+@click.option(
+    "--json",
+    "json_path",
+    type=click.Path(path_type=Path),
+    help="Where to write the JSON.  [default: benchmarks/results/jobs.json]",
+)
+@click.option(
+    "--data-dir",
+    type=click.Path(path_type=Path, exists=True),
+    help="Where all systems' disks are.  [default: a temporary directory]",
+)
+def jobs(*, rounds: int, orders: int, json_path: Path | None, data_dir: Path | None) -> None:
+    """Compare the path from a published order to its handler with Redis Streams, Dramatiq and JetStream."""
+    from benchmarks.jobs.comparison import Plan as Jobs
+    from benchmarks.jobs.comparison import jobs_table, run_jobs
+
+    console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
+    with console.status("starting") as status:
+        outcome = run_jobs(Jobs(rounds, orders), status.update, data_dir)
+    console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
+    click.echo(f"\n{jobs_table(outcome)}")
+    write_json(outcome, json_path or _RESULTS / "jobs.json")
+
+
+@main.command()
 @click.argument("rows", metavar="[ROW]...", type=click.Choice(ROW_NAMES), nargs=-1)
 @click.option(
     "--before",

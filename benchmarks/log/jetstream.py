@@ -44,6 +44,16 @@ class JetStreamLog:
         self._ports: dict[str, int] = {}
         self._leader = _NAMES[0]
 
+    @property
+    def url(self) -> str:
+        """The URL of the stream's leader."""
+        return f"nats://127.0.0.1:{self._ports[self._leader]}"
+
+    @property
+    def pids(self) -> list[int]:
+        """The servers' process ids."""
+        return [server.pid for server in self._servers]
+
     def open(self) -> None:
         """Start the servers, and create the stream."""
         self._directory.mkdir(parents=True)
@@ -81,13 +91,20 @@ class JetStreamLog:
         headers = b"NATS/1.0\r\nNats-Msg-Id: %b\r\n\r\n" % BLANK_ID
         sizes = b"%d %d" % (len(headers), len(headers) + len(load.value))
         template = b"HPUB log inbox %b\r\n%b%b\r\n" % (sizes, headers, load.value)
-        with self._connect() as connection:
+        with self.connect() as connection:
             answers = Answers(connection, b'"seq":', 1, b'"error":', (b"PING\r\n", b"PONG\r\n"))
             return keep_in_flight(connection, template, answers, load.request_count, may_send)
 
     def entry_count(self) -> int:
         """Return the number of messages in the stream."""
         return int(self._stream_info()["state"]["messages"])
+
+    def add_consumer(self, name: str) -> None:
+        """Create a durable pull consumer of the messages from now on."""
+        config = {"durable_name": name, "ack_policy": "explicit", "deliver_policy": "new"}
+        subject = f"$JS.API.CONSUMER.DURABLE.CREATE.LOG.{name}"
+        body = {"stream_name": "LOG", "config": config}
+        retry(lambda: "config" in self._request(subject, body), "JetStream creates a consumer")
 
     def _stream_info(self) -> dict[str, Any]:
         """Return the state of the stream, and use its leader from now on."""
@@ -104,7 +121,7 @@ class JetStreamLog:
         for server in self._servers:
             server.check()
         payload = json.dumps(body).encode()
-        with self._connect() as connection:
+        with self.connect() as connection:
             connection.settimeout(_REQUEST_SECONDS)
             connection.sendall(b"PUB %b inbox %d\r\n%b\r\n" % (subject.encode(), len(payload), payload))
             with connection.makefile("rb") as lines:
@@ -113,9 +130,9 @@ class JetStreamLog:
                         return dict(json.loads(lines.readline()))
         raise ConnectionError("the server closed the connection")
 
-    def _connect(self) -> socket.socket:
+    def connect(self) -> socket.socket:
         """Return a connection that is subscribed to the subject `inbox`."""
-        connection = open_connection(f"nats://127.0.0.1:{self._ports[self._leader]}")
+        connection = open_connection(self.url)
         try:
             connection.sendall(b'CONNECT {"verbose":false,"headers":true}\r\nSUB inbox 1\r\nPING\r\n')
             greeting = b""

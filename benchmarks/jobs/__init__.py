@@ -1,0 +1,15 @@
+"""`python -m benchmarks jobs`: measures the tutorial's job, from publishing an order to the call of its handler.
+
+The systems differ in what they do for an order:
+
+- redpaxos runs as six actor processes and a worker with the tutorial's options. It syncs the order on two of three
+  disks, deduplicates it by its id, and passes it to a Pykka actor. Each order has a stream of its own.
+- Redis Streams and Dramatiq use one Redis with `appendfsync always`, so they have no failover and check no ids.
+- JetStream has three replicas and checks ids, but does not sync each write.
+
+The peers' workers call a plain function. Those of Streams and JetStream fetch up to 100 orders at a time.
+
+workers/    the program of each system's worker
+systems     starts the servers, and publishes to them
+comparison  the loads, the rounds, and their table
+"""
