@@ -52,7 +52,7 @@ MUTANTS = (
         "append.values[1:-1]",
         "a list of values is appended whole or not at all",
         SIMULATED,
-        "outcomes: ",
+        "one log: ",
     ),
     Mutant(
         "the first entry of a list has no count",
