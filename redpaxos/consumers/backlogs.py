@@ -116,6 +116,10 @@ class Backlogs:
     def split(self, entries: list[Entry]) -> None:
         """Have the entries of a failed call passed to one call each, without a pause."""
         self._failed.update(entry.revision for entry in entries)
+        self.put_back(entries)
+
+    def put_back(self, entries: list[Entry]) -> None:
+        """Make the backlogs of a call due again."""
         for stream in {entry.stream for entry in entries}:
             self._schedule(stream)
 

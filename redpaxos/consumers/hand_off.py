@@ -48,7 +48,9 @@ OnCall: TypeAlias = Callable[[float, BaseException | None], None]
 class HandOff:
     """Makes the calls of one worker. A single receiver queues them, and several get one call each."""
 
-    def __init__(self, worker: Worker, on_call: OnCall | None = None) -> None:
+    def __init__(self, worker: Worker, on_call: OnCall | None = None, *, is_inline: bool = False) -> None:
+        """`is_inline` says that the worker's thread is a program's own, which would call a plain function itself."""
+        self._is_inline = is_inline
         self._worker = worker
         self._receivers: Sequence[Receiver] = worker.receivers
         self._pool = Pool(worker.options.concurrency or 1)
@@ -81,9 +83,9 @@ class HandOff:
             raise self._loan_error
 
     def interrupt(self, error: BaseException) -> None:
-        """Take the scheduler back. Ctrl-C does not await a call that a plain function would make on this thread."""
+        """Take the scheduler back. As with a plain function, Ctrl-C does not await an inline worker's call."""
         self._end_loan()
-        if not isinstance(error, Exception) and not self._worker.options.needs_threads:
+        if not isinstance(error, Exception) and self._is_inline:
             call = self._receivers[0].last_call
             with self._lock:
                 if call is not None and not call.has_ended:
@@ -137,6 +139,10 @@ class HandOff:
             return
         if is_done:
             self._end(delivery, error)
+            return
+        if self._is_inline and _has_hook(result):  # The hook may use objects that belong to the program's thread.
+            delivery.call.end_on_worker(partial(self._await, delivery, result, delivery.call))
+            self._end_loan()
             return
         try:
             self._pool.submit(delivery.call, partial(self._await, delivery, result))
@@ -233,6 +239,11 @@ class _Delivery(Struct, eq=False):
     def set_exception(self, exc_info: Any = None) -> None:
         pykka.ThreadingFuture().set_exception(exc_info)  # The pytest plugin observes failed assertions there.
         self.hand_off.answer(self, None, (exc_info or sys.exc_info())[1])
+
+
+def _has_hook(result: object) -> bool:
+    """Return whether a result is a future that runs a function in its get(), as that of map() does."""
+    return isinstance(result, pykka.Future) and any(map(callable, vars(result).values()))
 
 
 def _is_unreported(record: logging.LogRecord) -> bool:

@@ -32,7 +32,7 @@ class Pool:
             if self._is_closed:
                 return
             if len(self._unfinished) >= self._count:
-                self._unfinished = [each for each in self._unfinished if not each.has_ended]
+                self._unfinished = [each for each in self._unfinished if not (each.has_ended or each.is_withdrawn)]
             if needs_thread := len(self._unfinished) >= self._count:
                 self._count += 1
             self._unfinished.append(call)

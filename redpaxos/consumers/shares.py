@@ -61,13 +61,19 @@ def advance_exactly(
             record.stragglers[stream] = Straggler(own_position)
 
 
+def equal_part(record: Record, token: int, tokens: Sequence[int]) -> int:
+    """Return how many shards a worker should own."""
+    staying = [each for each in tokens if each not in record.leaving]
+    return len(range(staying.index(token), SHARD_COUNT, len(staying))) if token in staying else 0
+
+
 def rebalance(record: Record, token: int, tokens: Sequence[int], busy: Collection[int]) -> int:
     """Release or take shards towards a worker's equal part, and return its size. It is 0 for one not among `tokens`.
 
     Only its owner releases a shard, and never a `busy` one. So calls for one stream never overlap, unless the owner
     is lost. As few shards as possible move, because their new owner must read the log again from their position.
     """
-    wanted_count = len(range(tokens.index(token), SHARD_COUNT, len(tokens))) if token in tokens else 0
+    wanted_count = equal_part(record, token, tokens)
     own = {number: shard for number, shard in enumerate(record.shards) if shard.owner == token}
     idle = [shard for number, shard in own.items() if number not in busy]
     free = [shard for shard in record.shards if shard.owner not in tokens]

@@ -14,8 +14,9 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos.consumers import receivers
+from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.rpc import spans
-from redpaxos.rpc.futures import Bell
+from redpaxos.rpc.futures import Bell, Reply, wait_for
 from redpaxos.rpc.polls import Polls
 from redpaxos.testing import LocalCluster
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
@@ -132,7 +133,7 @@ def test_an_actor_may_return_the_future_of_its_own_next_message(workers, cook, r
     assert [each.revision for each in workers.status().parked] == [1]
 
 
-@pytest.mark.parametrize("options", [{}, {"concurrency": 1}, {"batch": 1}])
+@pytest.mark.parametrize("options", [{}, {"concurrency": 1}, {"batch": 1}, {"concurrency": 100}])
 @pytest.mark.parametrize("is_stopping", [False, True])
 def test_a_long_call_delays_neither_commits_nor_a_new_worker(workers, cook, run, gate, *, options, is_stopping):
     first, second = [], []
@@ -143,7 +144,8 @@ def test_a_long_call_delays_neither_commits_nor_a_new_worker(workers, cook, run,
         busy.stop()
     workers.until(lambda status: status.next_revision == 10)
     run(cook(on_receive=second.append))
-    eventually(lambda: len(second) >= 10)
+    # Both workers get half of the shards, unless the first is stopping. Then only the shard of its call waits.
+    eventually(lambda: len(second) >= (38 if is_stopping else 10))
     gate.set()
     workers.until(lambda status: not status.lag)
     assert len(first + second) == 50
@@ -223,3 +225,26 @@ def test_a_stop_withdraws_an_entry_that_waits_behind_another_message(workers, co
     gate.set()
     actor.ask("own")
     assert (got, workers.status().next_revision) == ([1], 2)
+
+
+def test_the_hook_of_a_returned_future_runs_on_the_callers_thread(workers, cook):
+    threads = []
+    other = cook(on_receive=id)
+    actor = cook(on_receive=lambda it: other.ask(it, block=False).map(lambda _: threads.append(threading.get_ident())))
+    workers.append(2)
+    workers.billing.run(actor.ask, follow=False)
+    assert threads == [threading.get_ident()] * 2
+
+
+def test_the_end_of_the_last_call_interrupts_a_commit_that_gets_no_answer(workers, cook, run, gate, monkeypatch):
+    def write_record(keys, stored, *args, write=ConsumerKeys.write_record):
+        if stored.record.leaving and not gate.is_set():
+            gate.set()
+            wait_for(Reply(), 2 * SECONDS)
+        return write(keys, stored, *args)
+
+    monkeypatch.setattr(ConsumerKeys, "write_record", write_record)
+    worker = run(cook(on_receive=lambda entry: (worker.stop(), gate.wait())))
+    workers.append(1)
+    worker.result(SECONDS)
+    assert workers.status().next_revision == 2

@@ -69,6 +69,8 @@ class Record(Struct, array_like=True):
     # The tokens of the workers that a limit on parked streams has stopped. Older writers drop this field, and those
     # workers then set it again.
     blocked: list[int] = []
+    # The tokens of the stopping workers that still await calls. The others divide the shards without them.
+    leaving: list[int] = []
 
     @property
     def parked(self) -> dict[str, Straggler]:
