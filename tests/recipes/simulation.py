@@ -15,8 +15,8 @@ from msgspec.structs import replace
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError, RejectedError
 from redpaxos.paxos.storage.formats import RELEASE
-from redpaxos.simulation.runs.simulation import plan_of
 from redpaxos.simulation.scenarios.plan import CLUSTER, NodePlan, Plan
+from redpaxos.simulation.scenarios.swarm import draw_general
 from tests.helpers.parts import Ended
 from tests.recipes.invariants import RECIPES, Interrupt
 from tests.simulation.library import USER, ClientSimulation
@@ -174,7 +174,7 @@ def plain_plan(seed: int, release: int = RELEASE) -> Plan:
 
 def run(seed: int):
     """Run the cluster and the faults of this seed, with the recipe whose turn it is."""
-    return RecipeSimulation(plan_of(seed), recipe_of(seed)).run()
+    return RecipeSimulation(draw_general(seed), recipe_of(seed)).run()
 
 
 def recipe_of(seed: int) -> str:

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from redpaxos.simulation.runs.simulation import Result, Simulation, run
 from redpaxos.simulation.scenarios.fault_kinds import STOPPED_BY_DAMAGE
 from redpaxos.simulation.scenarios.plan import Plan
-from redpaxos.simulation.scenarios.swarm import draw
+from redpaxos.simulation.scenarios.swarm import draw_general
 from redpaxos.simulation.scenarios.targeted.members import changing_members, replacing
 from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
@@ -24,7 +24,7 @@ from tests.simulation.truncated_logs import without_short_horizon
 
 def changing(seed: int, change: Callable[[Plan, Random], Plan] = replacing) -> Plan | None:
     """Return the plan of a seed with changing members, or None if it does not tolerate them."""
-    plan, rng = draw(seed), Random(f"members {seed}")
+    plan, rng = draw_general(seed), Random(f"members {seed}")
     changed = change(plan, rng)
     if changed is plan:
         return None

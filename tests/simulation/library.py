@@ -19,9 +19,10 @@ from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.wire import Call, Submit
 from redpaxos.paxos.values import Operations
 from redpaxos.simulation.clients.client import report_failure
-from redpaxos.simulation.runs.simulation import LINEARIZABILITY, Result, Simulation, plan_of
+from redpaxos.simulation.runs.simulation import LINEARIZABILITY, Result, Simulation
 from redpaxos.simulation.scenarios.fault_kinds import EMPTIED
 from redpaxos.simulation.scenarios.plan import CLUSTER, Plan
+from redpaxos.simulation.scenarios.swarm import draw_general
 from redpaxos.simulation.world.network import Endpoint
 from tests.helpers.histories import LOG, Chronicle, label_of
 from tests.helpers.parts import Ended
@@ -216,7 +217,7 @@ class User:
 
 def run(seed: int) -> Result:
     """Run the cluster and faults of this seed with real clients."""
-    return LibrarySimulation(plan_of(seed)).run()
+    return LibrarySimulation(draw_general(seed)).run()
 
 
 def try_some(first: int, end: int) -> Ended:

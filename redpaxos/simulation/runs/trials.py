@@ -22,8 +22,10 @@ from redpaxos.simulation.checkers.reference_replica import Machines
 from redpaxos.simulation.runs.campaign import Totals, summarize
 from redpaxos.simulation.runs.drawing import page, picture
 from redpaxos.simulation.runs.minimize import Minimizer
-from redpaxos.simulation.runs.simulation import Result, plan_of, run
-from redpaxos.simulation.scenarios.plan import WALK, Plan
+from redpaxos.simulation.runs.rounds import draw_rounds
+from redpaxos.simulation.runs.simulation import Result, run
+from redpaxos.simulation.scenarios.plan import ROUNDS, WALK, Plan
+from redpaxos.simulation.scenarios.swarm import draw_general
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.scenarios.workloads import MachineWork, draw_machine_clients
 
@@ -121,7 +123,7 @@ class Simulate:
         for body in (*work.calls, *work.questions):
             if not isinstance(body, bytes):
                 raise TypeError(f"commands and questions must be bytes, found {body!r}")
-        plan = plan_of(seed, scheduler)
+        plan = draw_rounds(seed) if scheduler == ROUNDS else draw_general(seed)
         rng = Random(f"trial {seed}")
         clients = draw_machine_clients(rng, plan.chaos_seconds, plan.nodes, work)
         # `has_witnesses` asserts that the members can detect stale stores. That depended on the writes of the plan's

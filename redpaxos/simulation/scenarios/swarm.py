@@ -88,9 +88,14 @@ _ADDITIONS = (
 
 
 def draw(seed: int) -> Plan:
-    """Draw the plan for this seed. One plan in five has a sequential caller."""
+    """Draw the plan for this seed."""
     if seed >= _FIRST_TAKEOVER_SEED and Random(f"has takeovers {seed}").random() < _TAKEOVER_SHARE:
         return draw_takeovers(seed)
+    return draw_general(seed)
+
+
+def draw_general(seed: int) -> Plan:
+    """Draw a plan whose cluster also suits other workloads. One plan in five has a sequential caller."""
     rng = Random(f"one caller {seed}")
     drawn = rng.random()
     # Each threshold is the upper bound of one share of the seeds. The first two shares get no additions.

@@ -7,9 +7,8 @@ from msgspec.structs import replace
 
 from redpaxos.classes.replicated import methods_of
 from redpaxos.paxos.releases import CHANGES_RELEASE
-from redpaxos.simulation.runs.simulation import plan_of
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, Plan, Request
-from redpaxos.simulation.scenarios.swarm import draw_any
+from redpaxos.simulation.scenarios.swarm import draw_any, draw_general
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import duel_for_the_store
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.simulation.classes.books import FirstBook, MisfitBook, SecondBook
@@ -40,7 +39,7 @@ def draw(seed: int) -> tuple[Plan, list[Deployment]]:
     """Return the plan of a seed, and its deployments. One cluster in four begins as release 4."""
     rng = Random(f"classes {seed}")
     kind = rng.choice(("any", "duel", "rotation", "upgrade"))
-    plan = upgraded(plan_of(seed) if kind == "any" else duel_for_the_store(draw_any(rng, seed), rng))
+    plan = upgraded(draw_general(seed) if kind == "any" else duel_for_the_store(draw_any(rng, seed), rng))
     if kind == "rotation":
         plan = _rotating(plan, rng)
     elif kind == "upgrade":

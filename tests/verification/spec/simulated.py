@@ -8,7 +8,7 @@ from redpaxos.paxos.messages.codec import FLAGS, SHORT_FLAGS, Envelope
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.limits import overridden
 from redpaxos.simulation.scenarios.plan import Plan
-from redpaxos.simulation.scenarios.swarm import draw
+from redpaxos.simulation.scenarios.swarm import draw_general
 from redpaxos.simulation.world.cluster import PRODUCTION, Actors
 from redpaxos.simulation.world.network import Endpoint
 from tests.verification.spec.validation import Shape
@@ -16,7 +16,7 @@ from tests.verification.spec.validation import Shape
 
 def plan_of(seed: int, *, event_bound: float = 1.5) -> Plan | None:
     """Return this seed's plan if the model covers it: the nodes keep their disks, and the run is short."""
-    plan = draw(seed)
+    plan = draw_general(seed)
     if any(fault.kind in ("wipe", "wrong disk") for fault in plan.faults):
         return None
     return replace(plan, chaos_seconds=min(plan.chaos_seconds, event_bound))
