@@ -244,6 +244,7 @@ def test_the_end_of_the_last_call_interrupts_a_commit_that_gets_no_answer(worker
         return write(keys, stored, *args)
 
     monkeypatch.setattr(ConsumerKeys, "write_record", write_record)
+    monkeypatch.setattr("redpaxos.iteration._is_called_by_iteration", lambda: True)  # Despite the frame above.
     worker = run(cook(on_receive=lambda entry: (worker.stop(), gate.wait())))
     workers.append(1)
     worker.result(SECONDS)
