@@ -152,7 +152,8 @@ class HandOff:
     def _begin(self, delivery: "_Delivery", run_in_context: Callable[..., Any]) -> object:
         """Start the span of a call, and return its message."""
         entries = delivery.call.entries
-        if (observer := spans.observer) is not None and delivery.end_span is None:
+        observer = spans.observer
+        if observer is not None and delivery.end_span is None:
             scope = run_in_context(observer.process, self._worker.cluster, self._worker.consumer, entries)
             run_in_context(scope.__enter__)
             delivery.end_span = partial(run_in_context, scope.__exit__)

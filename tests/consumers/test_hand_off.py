@@ -19,6 +19,7 @@ from redpaxos.consumers import calls, failures, hand_off, membership, pool, sche
 from redpaxos.consumers.abandoned import AbandonedCalls
 from redpaxos.consumers.job import Job, checked_options
 from redpaxos.consumers.receivers import Receiver
+from redpaxos.consumers.streaks import Streak
 from redpaxos.consumers.threads import drive_with
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.values import Entry
@@ -52,7 +53,9 @@ class Worker:
         self.receivers = receivers
         self.job = Job(KEYS, None, self.options, Reply(), Reply(), 1, math.inf, 1000)
         claim = SimpleNamespace(token=1, sure_until=lambda: math.inf)
-        self._membership = membership.Membership(self.job, claim, AbandonedCalls("books", self.options))
+        self._membership = membership.Membership(
+            self.job, claim, AbandonedCalls("books", self.options), Streak("books")
+        )
         self.scheduler = self._membership.scheduler
         self.backlogs = self._membership._backlogs  # noqa: SLF001
         self.backlogs.capacity = len(STREAMS)
@@ -133,6 +136,8 @@ class Run:
                 patch.setattr(
                     module, "threading", SimpleNamespace(Lock=partial(switching.Lock, switcher), get_ident=int)
                 )
+            for module in (hand_off, membership, scheduler):
+                patch.setattr(module, "monotonic", lambda: 1.0)
             patch.setattr(hand_off, "Bell", partial(switching.Bell, switcher))
             patch.setattr(pool, "queue", SimpleNamespace(SimpleQueue=partial(switching.Queue, switcher)))
             patch.setattr(scheduler, "wait_for_any", lambda event, until: switcher.wait(event.done))
