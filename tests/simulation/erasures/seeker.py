@@ -27,6 +27,7 @@ class Seeker:
         self._world = simulation.world
         self._nodes = simulation.nodes
         self._requests = simulation.invariants.requests
+        self._proposals = simulation.invariants.proposals
         self._log = simulation.invariants.group(LOG)
         self._publisher = simulation.network.endpoint("publisher")
         self._keeps_ids = simulation.plan.settings.duplicate_window_days >= 1
@@ -82,7 +83,9 @@ class Seeker:
             self._requests.pages.note_published(reply, Selection(entry.revision))
             self._publish({"read": entry.revision, "reply": reply, "with_erased": True})
         elif chance < 0.4 and self._keeps_ids:
-            self._publish({"id": retry.id, "value": 0})
+            request = {"id": retry.id, "value": 0}
+            self._proposals.note_published(LOG, retry, "", json.dumps(request).encode())
+            self._publish(request)
         elif chance < 0.6:
             # The leader must not rely on the client to check the cluster version and the end of the log.
             revision = len(log.entries) + rng.randrange(2)
