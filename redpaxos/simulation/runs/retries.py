@@ -17,7 +17,9 @@ def retry_patiently(network: Network, invariants: Invariants, seconds: float, ru
     world = network.world
     endpoint = network.endpoint("patient")
     deadline = world.now + seconds
-    while invariants.violation is None and (payloads := invariants.proposals.unsettled()):
+    while payloads := invariants.proposals.unsettled():
+        if invariants.violation is not None:
+            return
         if world.now > deadline:
             invariants.fail("progress", f"a patient retry gets no final answer: {payloads[0].decode()}")
             return
