@@ -10,6 +10,7 @@ from collections import OrderedDict
 from zlib import crc32
 
 from redpaxos.paxos.context import CycleTime
+from redpaxos.paxos.headers import bare
 from redpaxos.paxos.values import Append, LogCommand
 
 _LIMIT_COUNT = 10_000
@@ -67,8 +68,8 @@ def values_checksum(command: LogCommand) -> int:
     return crc32(b",".join(command.values))
 
 
-def refusal_checksum(append: Append) -> int:
-    """Return the checksum for a refused append."""
+def refusal_checksum(append: Append, *, is_trimmed: bool = False) -> int:
+    """Return the checksum for a refused append, or the one that it has in a trimmed slot, which has empty values."""
     conditions = ascii((append.id, append.if_last_revision, append.after, append.parts))
-    values = () if append.id else append.values  # A retry may have other headers, and a trimmed slot has no values.
-    return crc32(conditions.encode(), crc32(b",".join(values)))
+    values = map(bare, append.values) if append.id else append.values  # A retry may have other headers.
+    return crc32(conditions.encode(), crc32(b",".join([b""] * len(append.values) if is_trimmed else values)))

@@ -7,6 +7,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Deposed, Elected, Expired, Following, JsonCommands, Propose, Withdrawn
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.requests.command_checks import outline_of
 from redpaxos.paxos.requests.commands import SWEEP
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
@@ -146,7 +147,7 @@ def test_a_retry_without_a_reply_is_answered_on_chosen(actions, leads):
 
 
 def purged(append):
-    return replace(append, values=(DROPPED,) * len(append.values)), Trim(1, 1)
+    return outline_of(append), Trim(1, 1)
 
 
 @pytest.mark.parametrize("append", REFUSED)
@@ -191,13 +192,33 @@ def test_a_new_leader_does_not_propose_a_duplicate_whose_refusal_it_recovers():
 
 
 @pytest.mark.parametrize("command", ANONYMOUS)
-@pytest.mark.parametrize("actions", [TRIMMED_GREEN, TRIMMED_BLUE])
-def test_copies_without_an_id_are_dropped_only_for_a_trimmed_entry_without_one(command, actions):
+def test_a_trimmed_entry_without_an_id_drops_only_the_copies_that_it_may_be(command):
     node = Proposer("p2")
+    for each in ANONYMOUS * 2:
+        node.publish(each)
+    node.execute(outline_of(command), Trim(2, 1))
     node.publish(command)
-    node.execute(*actions)
+    node.execute(outline_of(command), Trim(node.replica.next_revision + (command != ANONYMOUS[2]), 1))
     node.lead()
-    assert node.proposed == ([] if actions is TRIMMED_GREEN else [command])
+    assert node.proposed == [each for each in ANONYMOUS * 2 if each != command]
+
+
+@pytest.mark.parametrize(("append", "end"), [(ANONYMOUS[2], 2), (REFUSED[1], 1)], ids=["committed", "refused"])
+def test_a_conditional_copy_without_an_id_that_arrives_after_its_trimmed_slot_is_not_proposed(append, end):
+    node = Proposer()
+    node.execute(outline_of(append), Trim(end, 1))
+    node.lead()
+    node.publish(append)
+    assert (node.answers(), node.proposed) == (["unknown"], [])
+
+
+def test_an_early_refusal_does_not_drop_other_values_with_its_id():
+    node = Proposer("p2")
+    node.execute(EARLY)
+    node.publish(other := replace(EARLY, values=(b"2",)))
+    node.publish(EARLY)
+    node.lead()
+    assert node.proposed == [other]
 
 
 def test_a_trimmed_entry_also_stops_the_copies_that_wait_for_the_start():
