@@ -14,6 +14,13 @@ class Call(NamedTuple):
     version: int
 
 
+class Letter(NamedTuple):
+    """A successful call of `dead_letter`, which counts as the handling of its entry."""
+
+    call: Call
+    attempts_left: int
+
+
 def calls_of(work, began, worker):
     """Return a call for each entry of an entry or batch that was handled just now, keeping the batch's order."""
     calls, streams = [], set()
@@ -28,7 +35,7 @@ def entries_of(work):
     return work if isinstance(work, list) else [work]
 
 
-def problems_of(last_versions, calls, positions, freezes=(), *, loss_count=0, running_count=0):
+def problems_of(last_versions, calls, positions, freezes=(), *, letters=(), loss_count=0, running_count=0):
     """Return the first example of each kind of problem.
 
     `positions` are successive values of `next_revision`. `freezes` have a worker, a time at which it was frozen, and
@@ -36,6 +43,9 @@ def problems_of(last_versions, calls, positions, freezes=(), *, loss_count=0, ru
     the `running_count` of its concurrent calls or batches.
     """
     problems = {}
+    if early := [letter for letter in letters if letter.attempts_left > 0]:
+        problems["attempts"] = early[0]
+    calls = [*calls, *(letter.call for letter in letters)]
     frozen = {call for freeze in freezes for call in _current_calls(calls, *freeze)}
     by_stream = defaultdict(list)
     for call in sorted(calls):

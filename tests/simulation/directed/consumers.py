@@ -11,13 +11,21 @@ from redpaxos.errors import RejectedError
 from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.simulation.scenarios.limits import overridden
-from tests.consumers.checker import calls_of, check, entries_of
+from tests.consumers.checker import Letter, calls_of, check, entries_of
 from tests.simulation.directed.running import ONE_NODE, DirectedSimulation, quiet_plan
 from tests.simulation.virtual_threads import VirtualQueue
 
 _NAME = "billing"
 _TIME_LIMIT_SECONDS = 1.0
 _SLOW_SECONDS = 2.5
+# With these limits, a few streams are held, refused, and taken for an outage.
+_SMALL_LIMITS = (
+    ("redpaxos.consumers.parking", "CROWDED_COUNT", 2),
+    ("redpaxos.consumers.parking", "_PARKED_BYTES", 200),
+    ("redpaxos.consumers.parking", "_STREAMS_PER_SECOND", 2),
+    ("redpaxos.consumers.shares", "STRAGGLER_COUNT", 3),
+    ("redpaxos.consumers.streaks", "_OUTAGE_COUNT", 3),
+)
 
 
 class _DeclinedError(Exception):
@@ -27,15 +35,17 @@ class _DeclinedError(Exception):
 class _Workers:
     """The workers of one consumer, whose handler fails or is slow for some entries."""
 
-    def __init__(self, run, client, **options):
+    def __init__(self, run, client, *, has_dead_letters=False, **options):
         self._run = run
         self._client = client
-        self._options = options
+        self._options = options | {"dead_letter": self._take_letter if has_dead_letters else None}
         self._consumer = client.consumer(_NAME)
         self._running = []
         self._calls = []
         self._positions = []
         self._handled = set()
+        self._letters = []
+        self._failure_counts = Counter()
         self.failures_left = Counter()
         self.slow = set()
 
@@ -58,10 +68,28 @@ class _Workers:
         revisions = [entry.revision for entry in entries_of(work)]
         if any(self.failures_left[revision] for revision in revisions):
             self.failures_left -= Counter(revisions)
+            self._failure_counts.update(revisions)
             raise _DeclinedError
         self._run.sleep(_SLOW_SECONDS if self.slow.intersection(revisions) else 0.01)
         self._calls += calls_of(work, began, worker)
         self._handled.update(revisions)
+
+    def _take_letter(self, entry, error):
+        began = self._run.world.moment()
+        self._run.sleep(self._run.rng.choice((0.01, 0.3)))
+        if self._run.rng.random() < 0.5:
+            raise error
+        (call,) = calls_of(entry, began, 0)
+        self._letters.append(Letter(call, self._options["attempts"] - self._failure_counts[entry.revision]))
+
+    def check_progress(self):
+        """Check that every entry gets handled or parked without an operator, unless a limit is reported."""
+        self.start()
+        deadline = self._run.world.now + 60
+        while (status := self._consumer.status()).lag and not status.blocked and self._run.world.now < deadline:
+            self._run.sleep(0.5)
+        with self._run.checking("consumers"):
+            assert not status.lag or status.blocked, f"violation of progress: {status}"
 
     def stop_oldest(self):
         if self._running:
@@ -101,16 +129,18 @@ class _Workers:
         self._stop_all()
         last_versions = {name: len(entries) for name, entries in self._run.log.streams.items()}
         with self._run.checking("consumers"):
-            check(last_versions, self._calls, self._positions, **faults)
+            check(last_versions, self._calls, self._positions, letters=self._letters, **faults)
 
 
-def _simulate(seed, script):
+def simulate(seed, script, limits=()):
+    """Run a script whose workers use simulated time and threads."""
     run = DirectedSimulation(quiet_plan(seed, ONE_NODE), script)
-    modules = ("membership", "parking", "scheduler", "streaks", "waiting")
+    modules = ("abandoned", "membership", "parking", "scheduler", "streaks", "waiting")
     stand_ins = (
         *((f"redpaxos.consumers.{module}", "monotonic", lambda: run.world.now) for module in modules),
-        ("redpaxos.consumers.threads", "queue", SimpleNamespace(SimpleQueue=partial(VirtualQueue, run.world))),
+        ("redpaxos.consumers.pool", "queue", SimpleNamespace(SimpleQueue=partial(VirtualQueue, run.world))),
         ("tests.consumers.checker", "monotonic", run.world.moment),
+        *limits,
     )
     # Each failure of the handler would log a traceback.
     with overridden(stand_ins), patch.object(failures.log, "disabled", True):
@@ -119,7 +149,7 @@ def _simulate(seed, script):
 
 def changing_workers(seed):
     """Workers with random options join and stop, while an operator resumes streams and may rewind the consumer."""
-    return _simulate(seed, _change_workers)
+    return simulate(seed, _change_workers)
 
 
 def _change_workers(run, client):
@@ -147,9 +177,40 @@ def _change_workers(run, client):
     workers.finish()
 
 
+def bad_entries(seed):
+    """More entries stay bad than the limits allow, while workers come and go, with or without dead letters."""
+    # With one paused stream as the limit, every refusal blocks its worker.
+    return simulate(seed, _fail_entries, (*_SMALL_LIMITS, ("redpaxos.consumers.backlogs", "_PAUSED_COUNT", 1)))
+
+
+def _fail_entries(run, client):
+    rng = run.rng
+    workers = _Workers(
+        run,
+        client,
+        has_dead_letters=rng.random() < 0.6,
+        attempts=rng.choice((1, 2)),
+        concurrency=rng.choice((None, 1, 4)),
+        batch=rng.choice((None, None, 4)),
+        retry_parked=rng.choice((None, 0.3, 2)),
+    )
+    workers.start()
+    for _ in range(2):
+        end = len(run.log.entries) + 1
+        for revision in rng.sample(range(end, end + 28), rng.choice((5, 20))):
+            workers.failures_left[revision] = rng.choice((1, 3, 10**6, 10**6))
+        workers.append(14, 2)
+        for step in rng.choices((workers.start, workers.stop_oldest, workers.resume_parked), k=2):
+            run.sleep(rng.uniform(0, 1.5))
+            step()
+    workers.check_progress()
+    workers.failures_left.clear()
+    workers.finish()
+
+
 def lost_worker(seed):
     """A worker loses its claim after more entries have passed a slow call than it may repeat."""
-    return _simulate(seed, _lose_worker)
+    return simulate(seed, _lose_worker)
 
 
 def _lose_worker(run, client):

@@ -1,0 +1,114 @@
+"""Thousands of bad entries stop no worker, and a limit that does is reported."""
+
+import time
+from uuid import UUID
+
+import pytest
+
+from redpaxos.admin.overview import Observer
+from redpaxos.consumers import backlogs, failures, parking, shares, streaks
+from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.paxos.machines.kv.messages import encode
+
+
+def append(client, values):
+    """Append each value to a stream of its own."""
+    first = client.end_revision()
+    streams = [(f"order/{UUID(int=number)}", [value]) for number, value in enumerate(values, first)]
+    for start in range(0, len(streams), 100):
+        client.append_to_streams(dict(streams[start : start + 100]))
+
+
+def cook(entry):
+    if entry.value == "bad":
+        raise ValueError("é" * 300)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("concurrency", [None, 4])
+def test_2000_streams_are_parked_in_few_writes_and_skipped_at_once(workers, client, monkeypatch, concurrency):
+    def count_bytes(keys, stored, *rest):
+        sizes.append(len(encode(stored.record)))
+        return write(keys, stored, *rest)
+
+    sizes, write = [], ConsumerKeys.write_record
+    monkeypatch.setattr(ConsumerKeys, "write_record", count_bytes)
+    monkeypatch.setattr(failures.log, "disabled", True)
+    append(client, ["bad", "good"] * 2000)
+    workers.drain(cook, attempts=1, concurrency=concurrency)
+    errors = [each.error for each in workers.status().parked]
+    assert (len(errors), len(workers.calls), len(errors[0])) == (2000, 2000, 200)
+    assert errors[-1] == "ValueError: " + "é" * 12 + "..."
+    assert sum(sizes) < 100e6
+    client.erase([3999])
+    assert workers.status().parked[-1].error == "ValueError: <erased>"
+    assert [workers.billing.skip_all(), workers.billing.skip_all()] == [2000, 0]
+    workers.drain()
+    assert (len(workers.calls), workers.status().next_revision) == (2000, 4001)
+
+
+@pytest.mark.parametrize("concurrency", [None, 1])
+@pytest.mark.parametrize("limit", ["in a row", "no room"])
+def test_a_blocked_worker_is_reported_until_one_command_frees_it(workers, monkeypatch, caplog, limit, concurrency):
+    def is_reported():
+        return any("skip billing --all" in text for text in Observer("test").overview(workers.client)["warnings"])
+
+    monkeypatch.setattr(backlogs, "_PAUSED_COUNT", 2)
+    if limit == "in a row":
+        monkeypatch.setattr(shares, "STRAGGLER_COUNT", 3)
+    else:
+        monkeypatch.setattr(parking, "CROWDED_COUNT", 3)
+        monkeypatch.setattr(parking, "_PARKED_BYTES", 1)
+    append(workers.client, ["bad"] * 5)
+    workers.start(cook, attempts=1, concurrency=concurrency)
+    workers.until(lambda status: status.blocked and is_reported() and "has stopped" in caplog.text)
+    append(workers.client, ["good"])
+    (line,) = (text for text in caplog.messages if "has stopped" in text)
+    assert limit in line
+    assert "skip billing --all" in line
+    assert (workers.calls, workers.billing.skip_all()) == ([], 3)
+    workers.until(lambda status: workers.calls and not status.blocked and not is_reported())
+
+
+@pytest.mark.slow
+def test_without_retry_parked_an_outage_parks_100_streams_and_the_others_recover(workers, client):
+    outage = [ConnectionError]
+    append(client, ["good"] * 250)
+    workers.start(lambda entry: 1 / (not outage), attempts=1, concurrency=1)
+    workers.until(lambda status: status.blocked)
+    outage.clear()
+    workers.until(lambda status: not status.lag and not status.blocked)
+    assert (len(workers.status().parked), len(workers.calls)) == (100, 150)
+
+
+def test_an_outage_slows_the_calls_and_the_log_until_a_success(workers, client, monkeypatch, caplog):
+    monkeypatch.setattr(streaks, "_OUTAGE_COUNT", 3)
+    monkeypatch.setattr(streaks, "_LOG_SECONDS", 3600)
+    monkeypatch.setattr(shares, "STRAGGLER_COUNT", 3)
+    times = []
+    append(client, ["bad"] * 25 + ["good", "bad"])
+    workers.drain(lambda entry: times.append(time.monotonic()) or cook(entry), attempts=1, retry_parked=3600)
+    assert len(workers.status().parked) == 26
+    assert times[25] - times[3] >= 20 / 50
+    assert [caplog.text.count(text) for text in ("Traceback", "has parked", "failed in a row")] == [5, 5, 1]
+
+
+def test_a_stopping_worker_parks_the_streams_that_wait_for_a_write(workers, client, monkeypatch):
+    monkeypatch.setattr(parking, "CROWDED_COUNT", 1)
+    monkeypatch.setattr(parking, "_STREAMS_PER_SECOND", 1e-6)
+    append(client, ["bad"] * 3 + ["good"])
+    worker = workers.start(cook, attempts=1)
+    workers.until(lambda _: workers.calls)
+    assert len(workers.status().parked) == 1
+    workers.stop(worker)
+    assert len(workers.status().parked) == 3
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("settings", [{"value_bytes": 60_000}])
+def test_a_low_value_bytes_blocks_a_worker_and_does_not_end_it(workers, client):
+    append(client, ["bad", "good"] * 400)
+    worker = workers.start(cook, attempts=1)
+    workers.until(lambda status: status.blocked)
+    workers.stop(worker)
+    assert (len(workers.status().parked), workers.status().blocked) == (100, False)
