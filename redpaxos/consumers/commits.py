@@ -6,7 +6,7 @@ straggler. But writing the record wakes every worker and makes their writes fail
 
 import math
 
-import msgspec
+from msgspec.structs import replace
 
 from redpaxos.consumers.job import Job
 from redpaxos.consumers.waiting import cancel
@@ -22,8 +22,9 @@ class ClaimEndedError(Exception):
 
 
 def copy_of(record: Record) -> Record:
-    """Return a deep copy."""
-    return msgspec.msgpack.decode(encode(record), type=Record)
+    """Return a copy for a commit to change. It shares the parked stragglers, which a commit only replaces."""
+    resumed = {stream: replace(each) for stream, each in record.stragglers.items() if not each.error}
+    return replace(record, shards=[replace(shard) for shard in record.shards], stragglers=record.stragglers | resumed)
 
 
 class Commits:

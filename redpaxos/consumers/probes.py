@@ -38,6 +38,7 @@ class Probes:
         self._is_in_round = False
         self._callable: set[int] = set()  # The revisions of the share's parked entries that are safe to repeat.
         self._unread: deque[int] = deque()  # The rest of the round. Its entries may be too large to hold together.
+        self._checked: tuple[frozenset[str], dict[str, Straggler]] | None = None  # The source of `_callable`.
         self._failure_count = 0
         self._outcomes: dict[Entry, Straggler] = {}  # What the next commit stores for the streams of these entries.
 
@@ -123,7 +124,8 @@ class Probes:
     def adopt(self, record: Record, share: Share, *, has_new_shards: bool) -> None:
         """Continue from a successful commit."""
         self._outcomes = {}
-        if self.is_busy:
+        if self.is_busy and self._checked != (share.parked, record.stragglers):
+            self._checked = share.parked, record.stragglers
             self._callable = _callable_in(record, share.parked)
             self._unread = deque(filter(self._callable.__contains__, self._unread))
             self.waiting = deque(each for each in self.waiting if each[0].revision in self._callable)

@@ -1,6 +1,7 @@
 """Change a consumer's record: divide the shards among the workers, and park streams. This performs no I/O."""
 
 from collections.abc import Collection, Mapping, Sequence
+from functools import lru_cache
 from typing import NamedTuple
 
 from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Progress, Record, Shard, Straggler, shard_of
@@ -32,9 +33,15 @@ def share_of(record: Record, token: int, probed: Collection[str] = ()) -> Share:
     A stream counts as parked while its probe runs, even if an operator has resumed it meanwhile.
     """
     shards = frozenset(number for number, shard in enumerate(record.shards) if shard.owner == token)
-    stragglers = frozenset(stream for stream in record.stragglers if shard_of(stream) in shards)
-    parked = stragglers.intersection([*record.parked, *probed])
-    return Share(shards, stragglers - parked, parked)
+    probed = [stream for stream in probed if stream in record.stragglers]
+    parked = _within(shards, frozenset([*record.parked, *probed]))
+    resumed = [stream for stream, each in record.stragglers.items() if not each.error and shard_of(stream) in shards]
+    return Share(shards, frozenset(resumed) - parked, parked)
+
+
+@lru_cache(maxsize=8)  # Each commit asks for the same streams, and there may be thousands.
+def _within(shards: frozenset[int], streams: frozenset[str]) -> frozenset[str]:
+    return frozenset(stream for stream in streams if shard_of(stream) in shards)
 
 
 def position_of(record: Record, stream: str) -> int:
@@ -46,14 +53,15 @@ def advance_exactly(
     record: Record, token: int, share: Share, position: int, *, exceptions: Mapping[str, int], calls: dict[int, int]
 ) -> None:
     """Advance a share to `position`, and the streams in `exceptions` to positions of their own, as stragglers."""
-    parked = record.parked
+    stragglers = record.stragglers
     own_positions = {
         stream: max(own_position, position_of(record, stream))
         for stream, own_position in exceptions.items()
-        if record.shards[shard_of(stream)].owner == token and stream not in parked
+        if record.shards[shard_of(stream)].owner == token and not (stream in stragglers and stragglers[stream].error)
     }
     # A write with an unknown outcome may have added stragglers that the share does not list.
-    record.advance(Progress(token, position, share.shards, frozenset(filter(share.selects, record.stragglers)), calls))
+    streams = frozenset(filter(share.selects, stragglers.keys() - share.parked))
+    record.advance(Progress(token, position, share.shards, streams, calls))
     for stream, own_position in own_positions.items():
         if own_position == record.shards[shard_of(stream)].position:
             record.stragglers.pop(stream, None)

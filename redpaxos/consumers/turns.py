@@ -4,7 +4,7 @@ A retry is a probe or, with `concurrency`, a further attempt. It starts in its t
 """
 
 # While other calls wait, they get this many times as long as the retries have taken.
-_OTHERS_FACTOR = 3
+_OTHERS_FACTOR = 4
 
 
 class Turns:

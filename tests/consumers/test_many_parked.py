@@ -61,7 +61,9 @@ def test_a_blocked_worker_is_reported_until_one_command_frees_it(workers, monkey
         monkeypatch.setattr(parking, "_PARKED_BYTES", 1)
     append(workers.client, ["bad"] * 5)
     workers.start(cook, attempts=1, concurrency=concurrency)
-    workers.until(lambda status: status.blocked and is_reported() and "has stopped" in caplog.text)
+    workers.until(lambda _: "has stopped" in caplog.text)
+    assert workers.status().blocked
+    workers.until(lambda _: is_reported())
     append(workers.client, ["good"])
     (line,) = (text for text in caplog.messages if "has stopped" in text)
     assert limit in line

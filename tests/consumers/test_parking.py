@@ -79,3 +79,10 @@ def test_an_error_is_cut_and_stays_text(workers, client, caplog):
     assert len(workers.status().parked[0].error) == 200
     assert "has parked" in caplog.text
     assert "\x1b" not in caplog.text
+
+
+def test_the_error_for_another_prefix_says_how_to_continue_without_a_replay(workers):
+    workers.append(9)
+    workers.drain(failing(7), attempts=1)
+    with pytest.raises(RejectedError, match=r"from_revision=7 \(--from 7\)"):
+        workers.drain(prefix="order/")

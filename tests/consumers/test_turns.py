@@ -52,6 +52,6 @@ def test_a_new_entry_waits_for_a_few_retries_at_most(situation):
 
 
 @pytest.mark.parametrize("situation", SITUATIONS, ids=str)
-def test_retries_get_about_a_quarter_of_the_time_during_a_backlog(situation):
+def test_retries_get_about_a_fifth_of_the_time_during_a_backlog(situation):
     calls = calls_after(["new"] * 90, **situation)
-    assert 6 <= calls.count("dead") <= 20
+    assert 5 <= calls.count("dead") <= 20

@@ -7,6 +7,8 @@ CONCURRENCY = "tests/consumers/test_concurrency.py::"
 RECOVERY = "tests/consumers/test_recovery.py::"
 OPTIONS = "tests/consumers/test_options.py::"
 COMBINED = OPTIONS + "test_failures_and_a_second_worker_lose_and_repeat_nothing"
+LETTERS = "tests/consumers/test_dead_letters.py::"
+MANY = "tests/consumers/test_many_parked.py::"
 RETRY = "tests/consumers/test_parking.py::test_a_retried_stream_continues_in_order_and_no_other_repeats"
 
 MUTANTS = (
@@ -144,5 +146,29 @@ MUTANTS = (
         "every entry is handled",
         RECOVERY + "test_a_seek_replays_all_streams_including_parked_ones",
         "violation of loss",
+    ),
+    Mutant(
+        "a consumer drops an entry whose dead letter has failed",
+        "redpaxos.consumers.scheduler:Scheduler._fail",
+        "self._set_aside(failures)",
+        "self._backlogs.finish(entries)\nself._forget_failures(entries[0])",
+        "every entry is handled",
+        LETTERS + "test_a_refused_entry_is_parked_until_a_retry_fails[function]",
+    ),
+    Mutant(
+        "a consumer makes a dead letter of an entry that has attempts left",
+        "Scheduler._count_attempt",
+        "failures.is_exhausted",
+        "True",
+        "an entry gets all its attempts",
+        LETTERS + "test_a_stream_continues_after_a_dead_letter_with_one_traceback[{}-False]",
+    ),
+    Mutant(
+        "a consumer does not report a worker that cannot park",
+        "Parking.mark",
+        "self.is_blocked",
+        "False",
+        "a worker makes progress, or reports the limit that stops it",
+        MANY + "test_a_blocked_worker_is_reported_until_one_command_frees_it[in a row-None]",
     ),
 )
