@@ -93,8 +93,20 @@ def test_an_alert_fires_when_an_entry_has_waited_for_ten_minutes(tmp_path, revis
         for node in ("n1", "n2", "n3")
         for start, values in metrics.items()
     ]
-    query = 'count by (alertname) (ALERTS{alertstate="firing",consumer="billing"})'
-    firing = [{"labels": '{alertname="RedpaxosConsumerLate"}', "value": 1}] if is_late else []
+    check_alerts(tmp_path, series, 'consumer="billing"', ["ConsumerLate"] if is_late else [])
+
+
+@pytest.mark.needs("promtool")
+@pytest.mark.parametrize(("kind", "alert"), [("consumer_blocked", "ConsumerBlocked"), ("worker_stuck", "WorkerStuck")])
+@pytest.mark.slow
+def test_one_alert_fires_for_a_worker_that_has_stopped(tmp_path, kind, alert):
+    series = [{"series": f'redpaxos_warning{{kind="{kind}",job="redpaxos",instance="n1"}}', "values": "1x15"}]
+    check_alerts(tmp_path, series, 'alertname=~".*(Consumer|Worker|Warning).*"', [alert])
+
+
+def check_alerts(tmp_path, series, selector, alerts):
+    query = f'count by (alertname) (ALERTS{{alertstate="firing",{selector}}})'
+    firing = [{"labels": f'{{alertname="Redpaxos{alert}"}}', "value": 1} for alert in alerts]
     check = {"expr": query, "eval_time": "15m", "exp_samples": firing}
     tests = [{"interval": "1m", "input_series": series, "promql_expr_test": [check]}]
     (tmp_path / "test.yml").write_text(json.dumps({"rule_files": [str(ALERTS)], "tests": tests}))
