@@ -84,12 +84,13 @@ class Parking:
             # After a success the outage may be over, so a refused entry gets another attempt first.
             may_recover = stream in self.refused and stream not in self._streak.failed and not each.is_abandoned
             if may_recover or not shares.waits_at(record, self._token, each.entry):
-                continue
-            if self._has_room(room, stream) and (stream in self.held or self._extend_streak(each)):
+                self._release(each)
+            elif self._has_room(room, stream) and (stream in self.held or self._extend_streak(each)):
                 self._store(record, room, each.entry, shorten(each.error) if room.is_crowded else each.error)
                 parked.append(each.entry)
             else:
-                self._refuse(each)
+                self.refused.add(stream)
+                self._release(each)
         return parked
 
     def park_killer(self, record: Record, entry: Entry) -> bool:
@@ -151,9 +152,9 @@ class Parking:
         room.add(entry.stream, straggler)
         self.refused.discard(entry.stream)
 
-    def _refuse(self, failures: Failures) -> None:
+    def _release(self, failures: Failures) -> None:
+        """Have the attempts continue for a stream that was not parked."""
         stream = failures.entry.stream
-        self.refused.add(stream)
         if stream in self.held:
             self.held.remove(stream)
             self._backlogs.pause(failures.entry, monotonic() + failures.pause_seconds)

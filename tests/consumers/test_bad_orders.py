@@ -110,7 +110,6 @@ def test_an_outage_of_a_minute_floods_nothing_and_buries_no_good_order(shop):
     seconds = time.monotonic() - began
     call_count = len(shop.lines("refused"))
     message_count = sum("consumer kitchen" in line for line in shop.lines("log"))
-    print(f"{call_count} calls, {message_count} messages, {len(shop.kitchen.status().parked)} parked streams")
     (shop.directory / "outage").unlink()
     shop.until(lambda status: status.next_revision == 20_001)
     assert (shop.revisions("cooked"), shop.revisions("buried")) == (shop.good, shop.bad)
