@@ -22,6 +22,7 @@ from redpaxos.rpc.survey import survey
 CROWDED_COUNT = 100
 _PARKED_BYTES = 240 * 1024  # The backlogs and the shards need the rest of the default `value_bytes`.
 _HELD_COUNT = 100
+_BURST_SECONDS = 0.5
 _STREAMS_PER_SECOND = 200  # After a write with this many parked streams, further ones are held for a second.
 
 
@@ -37,6 +38,8 @@ class Parking:
         self._streak = streak
         self._parked_count = 0
         self._parked_at = 0.0
+        self._held_at = 0.0
+        self._retried: set[int] = set()  # As in the record.
         self._limit_bytes = 0  # This is unknown until the record is crowded.
         self._limit = ""  # The reason for the last refusal.
         self._logged_state = False, False  # Whether a stream was refused, and whether the worker was blocked.
@@ -56,15 +59,26 @@ class Parking:
         return self._parked_count >= CROWDED_COUNT
 
     @property
+    def is_burst_over(self) -> bool:
+        """Whether no further stream has been held for a while."""
+        return monotonic() >= self._held_at + _BURST_SECONDS
+
+    @property
     def is_blocked(self) -> bool:
         """Whether the refused streams keep the worker from reading new entries."""
         return self._backlogs.is_blocked_by(len(self.refused))
+
+    def attempts_of(self, entry: Entry) -> int:
+        """Return how many attempts an entry gets. The pauses of many retried entries would delay all new ones."""
+        is_one_of_many = len(self._retried) > CROWDED_COUNT and entry.revision in self._retried
+        return 1 if is_one_of_many else self._job.options.attempts
 
     def hold(self, failures: Failures) -> bool:
         """Hold the stream of an entry that has had all its attempts. Return False if the next commit must decide."""
         if failures.is_abandoned or self.refused or not self._extend_streak(failures):
             return False
         self.held.add(failures.entry.stream)
+        self._held_at = monotonic()
         return True
 
     def keep(self, streams: Collection[str]) -> None:
@@ -113,6 +127,7 @@ class Parking:
     def adopt(self, record: Record, parked: list[Entry]) -> None:
         """Continue from a successful commit, which has parked these entries."""
         self._parked_count = len(record.parked)
+        self._retried = set(record.retried)
         for entry in parked:
             self._parked_at = monotonic()
             if self._streak.may_log("parked"):
@@ -124,7 +139,8 @@ class Parking:
 
     def _extend_streak(self, failures: Failures) -> bool:
         """Count a stream that would wait for an operator. Return False if too many were parked in a row."""
-        if self._job.options.retry_seconds and not failures.is_abandoned:
+        was_parked = failures.entry.revision in self._retried  # Old bad entries fail in a row even without an outage.
+        if (self._job.options.retry_seconds or was_parked) and not failures.is_abandoned:
             return True
         parked = self._streak.parked
         if failures.entry.stream not in parked and len(parked) >= shares.STRAGGLER_COUNT:

@@ -75,6 +75,13 @@ def equal_part(record: Record, token: int, tokens: Sequence[int]) -> int:
     return len(range(staying.index(token), SHARD_COUNT, len(staying))) if token in staying else 0
 
 
+def prune_retried(record: Record) -> None:
+    """Forget the retried entries that are handled, or parked again."""
+    if record.retried:
+        waiting = {each.position for each in record.stragglers.values() if not each.error}
+        record.retried = sorted(waiting.intersection(record.retried))
+
+
 def rebalance(record: Record, token: int, tokens: Sequence[int], busy: Collection[int]) -> int:
     """Release or take shards towards a worker's equal part, and return its size. It is 0 for one not among `tokens`.
 

@@ -16,6 +16,8 @@ SMALL_LIMITS = {
     "consumers.membership.COMMIT_COUNT": 20,
     "consumers.backlogs.WAITING_BYTES": 20_000,
     "consumers.backlogs._PAUSED_COUNT": 5,
+    "consumers.parking.CROWDED_COUNT": 2,
+    "consumers.parking._STREAMS_PER_SECOND": 20,
     "consumers.shares.STRAGGLER_COUNT": 5,
     "consumers.worker._RETRY_SECONDS": 0.005,
     "rpc.selection_reader._PAGE_ENTRY_COUNT": 30,

@@ -95,9 +95,31 @@ def test_an_outage_slows_the_calls_and_the_log_until_a_success(workers, client, 
     assert [caplog.text.count(text) for text in ("Traceback", "has parked", "failed in a row")] == [5, 5, 1]
 
 
+def test_a_retry_of_many_bad_entries_parks_them_again_and_blocks_nothing(workers, client, monkeypatch, caplog):
+    monkeypatch.setattr(shares, "STRAGGLER_COUNT", 2)
+    monkeypatch.setattr(parking, "CROWDED_COUNT", 2)
+    append(client, ["bad", "good"] * 9)
+    workers.drain(cook, attempts=1)
+    assert workers.billing.retry() == 9
+    append(client, ["good"])
+    workers.drain(cook, attempts=2)
+    assert (len(workers.status().parked), len(workers.calls)) == (9, 10)
+    assert caplog.text.count("attempt 2") <= 2
+    assert ConsumerKeys(client.kv, "billing").read(60)[0].record.retried == []
+
+
+def test_an_idle_worker_parks_the_end_of_a_burst(workers, client, monkeypatch):
+    monkeypatch.setattr(parking, "CROWDED_COUNT", 1)
+    monkeypatch.setattr(parking, "_STREAMS_PER_SECOND", 1e-6)
+    append(client, ["bad"] * 3)
+    workers.start(cook, attempts=1)
+    workers.until(lambda status: len(status.parked) == 3)
+
+
 def test_a_stopping_worker_parks_the_streams_that_wait_for_a_write(workers, client, monkeypatch):
     monkeypatch.setattr(parking, "CROWDED_COUNT", 1)
     monkeypatch.setattr(parking, "_STREAMS_PER_SECOND", 1e-6)
+    monkeypatch.setattr(parking, "_BURST_SECONDS", 3600)
     append(client, ["bad"] * 3 + ["good"])
     worker = workers.start(cook, attempts=1)
     workers.until(lambda _: workers.calls)

@@ -69,6 +69,9 @@ class Record(Struct, array_like=True):
     # The tokens of the workers that a limit on parked streams has stopped. Older writers drop this field, and those
     # workers then set it again.
     blocked: list[int] = []
+    # The revisions of the parked entries that an operator has resumed. Older writers drop this field too, and the
+    # entries then count as new ones.
+    retried: list[int] = []
     # The tokens of the stopping workers that still await calls. The others divide the shards without them.
     leaving: list[int] = []
 
