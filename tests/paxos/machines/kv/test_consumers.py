@@ -47,3 +47,12 @@ def test_a_store_lists_its_readable_consumers():
         store.execute(encode(Put(CONSUMER_PREFIX + key, value)))
     (found,) = store.consumers()
     assert (found.name, found.record.position, found.workers, found.progress_owners) == ("a", 15, {1: "host:1"}, {7})
+
+
+def test_only_a_present_worker_counts_as_blocked():
+    record = record_of()
+    record.blocked = [1, 7]
+    store = KeyValue()
+    store.execute(encode(Put(f"{CONSUMER_PREFIX}a{CLAIMS}1", b"host:1")))
+    store.execute(encode(Put(f"{CONSUMER_PREFIX}a{RECORD}", encode(record))))
+    assert [each.blocked_count for each in store.consumers()] == [1]
