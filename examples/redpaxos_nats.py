@@ -119,7 +119,10 @@ class Transport:
         """Try each server. Given the whole list, nats-py would give up at a frozen one."""
         options = {"allow_reconnect": False, "max_reconnect_attempts": 1, "reconnect_time_wait": 0}
         # Without flush_timeout, a publish waits forever if the broker dies while the buffer is full.
-        options |= {"flush_timeout": 2, "error_cb": self._note_error, "tls": tls_context(url)}
+        options |= {"flush_timeout": 2, "error_cb": self._note_error}
+        if not isinstance(url, str) or not re.match(r"nats(\+\w+)?://", url.lower()):
+            return await self.client.connect(url, **options)  # Any other form that nats-py takes, such as a list.
+        options["tls"] = tls_context(url)
         servers = list(servers_in(url))
         attempts = [(address, credentials(login, unquote)) for address, login in servers]
         # A percent sign may also be an unescaped part of the password.

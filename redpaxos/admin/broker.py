@@ -36,7 +36,7 @@ def examine_broker(plugin: Plugin, cluster: str, node: str, far_seconds: float) 
             # A broker may disconnect a denied client, which must not fail the check of the payload.
             with closing(PluginTransport(plugin, WAIT_SECONDS)) as second:
                 found = _channels(plugin, second, cluster, ephemeral)
-            if found.verdict == "failed":
+            if found.verdict != "ok":
                 text = f"node {node} works, but cannot run with --ephemeral: {found.text}"
                 channels = Finding("channels", "warning", text)
         yield channels
@@ -62,7 +62,10 @@ def _channels(plugin: Plugin, transport: PluginTransport, cluster: str, node: st
 
 
 def _node_channels(transport: PluginTransport, channels: Channels, node: str) -> Finding:
-    """Subscribe as a node does, and publish a reply. A denial shows only if the plug-in raises or reports it."""
+    """Subscribe as a node does, and publish a reply. A denial shows only if the plug-in raises or reports it.
+
+    It is only a warning, because an actor with one role needs fewer channels.
+    """
     reply_name = secrets.token_hex(8)
     with suppress(TransportError):
         transport.publish(channels.json_channel(reply_channel(reply_name)), b".")
@@ -73,11 +76,11 @@ def _node_channels(transport: PluginTransport, channels: Channels, node: str) ->
     channel = ECHO_PREFIX + secrets.token_hex(8)
     if not _arrives(transport, channel, channel, b"."):
         advice = transport.stats().loss or "check the broker's permissions, and its limit on subscriptions"
-        return Finding("channels", "failed", f"the subscriptions of {node} fail; {advice}")
+        return Finding("channels", "warning", f"the subscriptions of {node} fail; {advice}")
     denied = transport.stats().denied
     if subscriptions := [name for name in denied if not name.endswith(reply_name)]:
         text = f"the broker denies {', '.join(subscriptions)}; docs/transports.md lists the channels to allow"
-        return Finding("channels", "failed", text)
+        return Finding("channels", "warning", text)
     if denied:
         replies = channels.json_channel(reply_channel("*"))
         return Finding("channels", "warning", f'{node} cannot answer a request with "reply"; allow {replies}')

@@ -146,7 +146,7 @@ def _remove_abandoned(parent: Path, suffix: str) -> None:
             continue
         if owner_file.name != name + suffix:
             line = "%s may be in use on another host or mount; if its process has ended, delete that directory and %s"
-            _log.info(line, directory, owner_file.name, extra={"event": "starting"})
+            _log.warning(line, directory, owner_file.name, extra={"event": "starting"})
             continue
         with suppress(StorageError), ExitStack() as ownership:
             ownership.callback(unlock, _own(directory, owner_file))

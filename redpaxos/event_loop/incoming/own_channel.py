@@ -38,7 +38,7 @@ class OwnChannelCheck:
         self._is_connected = is_connected
         self._problem = (
             f"its messages to itself on {self._channel} have not arrived: "
-            f"check that the broker lets it publish and subscribe to {channels.everything()}"
+            f"check its connection, and that the broker lets it publish and subscribe to {channels.everything()}"
         )
         self._warn = partial(warn, "redis_denied", f"node {node}: {self._problem}")
         # Only the transport's thread writes the first count. The second is its value at the last step.

@@ -228,13 +228,22 @@ def allow(broker, *, without=""):
     return broker.url.replace("//", "//app:sesame@")
 
 
+def test_the_transport_takes_the_other_addresses_of_its_library(broker):
+    broker.start()
+    for address in ([broker.url], broker.url.removeprefix("nats://")):
+        transport = import_module("redpaxos_nats").Transport(address)
+        is_connected = transport.client.is_connected
+        transport.close()
+        assert is_connected
+
+
 def channels_finding(url):
     return next(each for each in examine(find_servers(url)[0], "demo", "p1") if each.check == "channels")
 
 
 @pytest.mark.parametrize(
     ("without", "verdict", "text"),
-    [("", "ok", ""), ("propose", "failed", "redpaxos:demo:propose"), ("reply", "warning", "redpaxos:demo:reply:*")],
+    [("", "ok", ""), ("propose", "warning", "redpaxos:demo:propose"), ("reply", "warning", "redpaxos:demo:reply:*")],
 )
 def test_doctor_names_a_denied_channel(broker, without, verdict, text):
     found = channels_finding(allow(broker, without=without))
@@ -246,7 +255,7 @@ def test_doctor_names_a_denied_channel(broker, without, verdict, text):
 def test_doctor_finds_a_limit_on_subscriptions(broker):
     broker.configure(max_subscriptions=4)
     found = channels_finding(broker.url)
-    assert found.verdict == "failed"
+    assert found.verdict == "warning"
     assert "subscriptions" in found.text
 
 
