@@ -31,6 +31,10 @@ def cook(entry):
             await_file("go")
         case "together":
             _together.wait()
+        case "asks":
+            database = Database.start()
+            database.stop()
+            database.ask("tea")
         case "stop":
             pykka.ActorRegistry.get_by_class(Kitchen)[-1].stop(block=False)
     note(f"cooked {entry.value}")

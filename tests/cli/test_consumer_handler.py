@@ -8,7 +8,6 @@ import signal
 import subprocess
 import sys
 from contextlib import ExitStack, closing
-from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -16,7 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from redpaxos import connect
 from tests.helpers.cluster import ACTORS, Cluster, eventually
-from tests.helpers.command_line import DEADLINE_SECONDS, Command, said
+from tests.helpers.command_line import DEADLINE_SECONDS, Command, lines_of, said
 from tests.helpers.nats_server import EXAMPLES, NatsServer
 from tests.helpers.servers import RedisServer
 
@@ -27,19 +26,6 @@ CLUSTER = "handlers"
 
 
 class Worker(Command):
-    def address(self):
-        self.log.await_text("/metrics")
-        return re.search(r"http://(.+)/metrics", self.log.read_text())[1]
-
-    def get(self, path):
-        with closing(HTTPConnection(self.address(), timeout=DEADLINE_SECONDS)) as connection:
-            connection.request("GET", path)
-            response = connection.getresponse()
-            return response.status, response.read().decode()
-
-    def probes(self):
-        return self.get("/live")[0], self.get("/ready")[0]
-
     def metrics(self):
         families = text_string_to_metric_families(self.get("/metrics")[1])
         return {
@@ -201,6 +187,7 @@ def test_the_metrics_count_calls_beside_the_applications_own(shop, tmp_path):
     [
         ("Kitchen", "stop", 1, "because Kitchen, the receiver of consumer .+, has stopped"),
         ("cook", "exit", 1, "because cook, the receiver of consumer .+, has failed with SystemExit: no database"),
+        ("cook", "asks", 1, "has failed with ActorDeadError: Database"),
         ("hides_a_coroutine", "tea", 2, "redpaxos.asyncio"),
     ],
 )
@@ -212,6 +199,27 @@ def test_the_process_ends_with_any_of_its_actors_and_parks_nothing(shop, handler
     status = shop.status()
     assert [*status.parked, *status.workers] == []
     assert bool(status.lag) == (value != "stop")
+
+
+def test_a_dead_letter_lets_its_stream_continue(shop):
+    shop.client.stream(shop.name).append("bad", "tea")
+    worker = shop.run("cook", "--attempts", "1", "--dead-letter", f"{OWN}:bury", "--no-follow")
+    assert worker.await_end() == 0
+    assert worker.lines()[1:] == ["buried bad: no such dish", "cooked tea"]
+
+
+def test_the_list_shows_a_blocked_worker_and_one_command_skips_all_parked_entries(shop, redpaxos):
+    shop.order("bad", "tea", *["bad"] * 101, "soup")
+    worker = shop.run("cook", "--attempts", "1")
+    eventually(lambda: shop.status().blocked and len(shop.status().parked) == 101)
+    listing = redpaxos("consumer", "ls").stdout
+    assert f"`redpaxos consumer skip {shop.name} --all`" in listing
+    assert (listing.count(f"'{shop.name}/"), "only -o json lists: 1\n" in listing) == (100, True)
+    [record] = [each for each in lines_of(redpaxos("consumer", "ls", "-o", "json")) if each["name"] == shop.name]
+    assert (record["blocked"], len(record["parked"])) == (True, 101)
+    assert [redpaxos("consumer", "skip", shop.name, *words).exit_code for words in ([], ["1", "--all"])] == [2, 2]
+    assert redpaxos("consumer", "skip", shop.name, "--all").stdout == "skipped entries: 101\n"
+    worker.out.await_text("cooked soup")
 
 
 def test_parked_streams_and_another_prefix_are_a_definite_no(shop):
@@ -238,6 +246,8 @@ def test_parked_streams_and_another_prefix_are_a_definite_no(shop):
         ("NoActor", 2, "not a subclass of pykka.ThreadingActor", ""),
         ("os", 2, "cannot be called", ""),
         ("redpaxos.actors:Learner", 2, "`redpaxos actor run`", ""),
+        (f"cook --dead-letter {OWN}:cook", 2, "must take (entry, error)", ""),
+        (f"cook --dead-letter {OWN}:Kitchen", 2, "needs a function", ""),
         ("cook --http 9400", 2, "is not HOST:PORT", ""),
         ("cook --http 127.0.0.1:99999", 2, "cannot listen", ""),
         ("cook --redis absent://127.0.0.1", 2, "cannot use absent://", ""),
@@ -261,6 +271,7 @@ def test_a_handler_that_cannot_start_says_why_and_creates_no_consumer(shop, word
         ("--handler shop", "is not MODULE:NAME"),
         ("--handler shop.py:cook", "name the module instead"),
         ("--handler shop:cook --batch 5 --time-limit 5", "--batch cannot be combined with --time-limit"),
+        ("--dead-letter shop:bury cat", "--dead-letter needs --handler"),
         ("--http 127.0.0.1:0 cat", "--http needs --handler"),
     ],
 )
