@@ -105,6 +105,13 @@ def test_an_actor_waits_for_redis_and_can_be_stopped_meanwhile(run):
         patient.await_ready()
 
 
+def test_an_actor_without_a_users_code_keeps_only_the_transport_of_its_event_loop(run):
+    with RedisServer() as server:
+        for words in (("acceptor", "a1"), ("learner", "l1")):
+            run(*words, "--redis", server.url).await_ready()
+        eventually(lambda: len(server.cli("PUBSUB", "CHANNELS", "redpaxos:heartbeat:*")) == 2)
+
+
 def test_a_constructor_cannot_disable_the_shutdown(run):
     actor = run(f"{OWN}:IgnoresSignals", "a1")
     actor.await_ready()
