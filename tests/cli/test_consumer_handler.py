@@ -119,6 +119,22 @@ def test_a_hung_call_delays_the_exit_only_by_the_stop_timeout_and_stays_unhandle
     assert shop.status().lag > 0
 
 
+@pytest.mark.prove
+def test_without_a_stop_timeout_only_a_second_signal_limits_a_running_call(shop, tmp_path, monkeypatch):
+    monkeypatch.delenv("REDPAXOS_STOP_TIMEOUT")
+    other = shop.enter_context(Shop(shop.client))
+    patient, hurried = shop.run("Kitchen"), other.run("Kitchen")
+    for each, worker in ((shop, patient), (other, hurried)):
+        each.order("slow")
+        worker.out.await_text("waiting")
+        worker.process.terminate()
+        worker.log.await_text("waits for its running calls")
+    assert hurried.end(signal.SIGINT) == 0
+    (tmp_path / "go").touch()
+    assert (patient.await_end(), patient.lines()[-2:]) == (0, ["cooked slow", "closed"])
+    assert "entries may repeat" not in patient.log.read_text()
+
+
 def test_it_joins_and_is_ready_only_after_on_start(shop, tmp_path):
     worker = shop.run("Late")
     eventually(lambda: "has not joined" in worker.get("/ready")[1])
@@ -214,7 +230,7 @@ def test_the_list_shows_a_blocked_worker_and_one_command_skips_all_parked_entrie
     eventually(lambda: shop.status().blocked and len(shop.status().parked) == 101)
     listing = redpaxos("consumer", "ls").stdout
     assert f"`redpaxos consumer skip {shop.name} --all`" in listing
-    assert (listing.count(f"'{shop.name}/"), "only -o json lists: 1\n" in listing) == (100, True)
+    assert (listing.count(f"'{shop.name}/"), "only -o json lists: 1 (ValueError: 1)\n" in listing) == (100, True)
     [record] = [each for each in lines_of(redpaxos("consumer", "ls", "-o", "json")) if each["name"] == shop.name]
     assert (record["blocked"], len(record["parked"])) == (True, 101)
     assert [redpaxos("consumer", "skip", shop.name, *words).exit_code for words in ([], ["1", "--all"])] == [2, 2]

@@ -35,6 +35,8 @@ _log = logging.getLogger("redpaxos")
 
 # How often to check for a signal, and for an idle actor that has stopped.
 _CHECK_SECONDS = 0.2
+# Without --stop-timeout, the shutdown gets this long once the running calls have ended.
+_STOP_SECONDS = 5.0
 
 
 class WorkerArguments(NamedTuple):
@@ -52,8 +54,9 @@ class WorkerArguments(NamedTuple):
 class WorkerProcess(Process):
     """One run of `redpaxos consumer run --handler`."""
 
-    def __init__(self, arguments: WorkerArguments, stop_seconds: float, handler: logging.Handler) -> None:
-        super().__init__(f"worker of consumer {arguments.consumer}", stop_seconds, handler)
+    def __init__(self, arguments: WorkerArguments, stop_seconds: float | None, handler: logging.Handler) -> None:
+        super().__init__(f"worker of consumer {arguments.consumer}", stop_seconds or _STOP_SECONDS, handler)
+        self._awaits_calls = stop_seconds is None
         self._arguments = arguments
         self._receivers: list[pykka.ActorRef[Any]] = []
         self._client: Client | None = None
@@ -93,10 +96,21 @@ class WorkerProcess(Process):
         )
         while self._worker.thread.is_alive() and self._is_wanted():
             self._worker.thread.join(_CHECK_SECONDS)
+        if self._signalled.is_set():
+            self._await_calls(self._worker)
         if self._errors:
             raise self._explained(self._errors[0])
         if self._is_wanted() and consumer.status().parked:
             raise RejectedError(f"consumer {consumer.name!r} has parked streams: see `redpaxos consumer ls`")
+
+    def _await_calls(self, worker: ActorWorker) -> None:
+        """Without --stop-timeout, wait until the running calls have ended, or a second signal arrives."""
+        worker.stop()
+        worker.thread.join(_CHECK_SECONDS)
+        if self._awaits_calls and worker.is_calling:
+            _log.info("%s waits for its running calls; a second signal gives them %g s", self._title, _STOP_SECONDS)
+        while self._awaits_calls and worker.is_calling and worker.thread.is_alive():
+            worker.thread.join(_CHECK_SECONDS)
 
     def _explained(self, error: Exception) -> Exception:
         """Return the error for the command's last line, given the one that has ended the worker."""
@@ -171,6 +185,8 @@ class WorkerProcess(Process):
         return "" if self._worker.is_ready else "the worker has not joined: it waits for its actors or for the cluster"
 
     def _note_signal(self) -> None:
+        if self._signalled.is_set():
+            self._awaits_calls = False
         super()._note_signal()
         if self._worker is not None:
             self._worker.stop()
