@@ -79,6 +79,7 @@ _directed = partial(Feature, seed_count=24)
 DIRECTED = _by_name(
     _directed(backups.overtaken_backups, ("admin.backup.", "paxos.requests.backups")),
     _directed(clocks.unconfirmed_correction, ("paxos.consensus.majority_clock",)),
+    Feature(consumers.bad_entries, ("consumers.",)),
     Feature(consumers.changing_workers, ("consumers.",)),
     _directed(consumers.lost_worker, ("consumers.",)),
     _directed(erasures.erasure_lost_during_a_backup, ("admin.backup.",)),
