@@ -48,6 +48,11 @@ class Backlogs:
         return self._paused[0][0] if self._paused else math.inf
 
     @property
+    def failing_count(self) -> int:
+        """How many backlogs wait for their next attempt."""
+        return len(self._paused) + len(self.retries)
+
+    @property
     def is_full(self) -> bool:
         """Whether the backlogs fill their part of the record, or of the memory."""
         return len(self.open) >= self.capacity or self._waiting_bytes >= WAITING_BYTES

@@ -108,6 +108,13 @@ def test_a_retry_of_many_bad_entries_parks_them_again_and_blocks_nothing(workers
     assert ConsumerKeys(client.kv, "billing").read(60)[0].record.retried == []
 
 
+def test_a_worker_says_that_failing_streams_delay_new_entries(workers, client, monkeypatch, caplog):
+    monkeypatch.setattr(backlogs, "_PAUSED_COUNT", 2)
+    append(client, ["bad"] * 6)
+    workers.drain(cook, attempts=3, concurrency=1)
+    assert caplog.text.count("new entries wait while 2 failing streams") == 1
+
+
 def test_an_idle_worker_parks_the_end_of_a_burst(workers, client, monkeypatch):
     monkeypatch.setattr(parking, "CROWDED_COUNT", 1)
     monkeypatch.setattr(parking, "_STREAMS_PER_SECOND", 1e-6)
