@@ -109,7 +109,8 @@ def test_an_actor_without_a_users_code_keeps_only_the_transport_of_its_event_loo
     with RedisServer() as server:
         for words in (("acceptor", "a1"), ("learner", "l1")):
             run(*words, "--redis", server.url).await_ready()
-        eventually(lambda: len(server.cli("PUBSUB", "CHANNELS", "redpaxos:heartbeat:*")) == 2)
+        # Each has one connection to publish and one to subscribe. The fifth is this query's.
+        eventually(lambda: server.cli("INFO", "clients")["connected_clients"] == 5)
 
 
 def test_a_constructor_cannot_disable_the_shutdown(run):
