@@ -38,6 +38,7 @@ spec:
             - kitchen
             - --handler=shop:Kitchen
             - --concurrency=4
+            - --attempts=3
             - --time-limit=30
             - --retry-parked=60
             - --stop-timeout=30
