@@ -260,8 +260,8 @@ def test_doctor_finds_a_limit_on_subscriptions(broker):
 
 
 def test_each_denied_subject_is_logged_once_and_a_subscription_returns_with_its_permission(broker, caplog, monkeypatch):
-    monkeypatch.setattr("redpaxos_nats.RESUBSCRIBE_SECONDS", 0.1)
-    monkeypatch.setattr("redpaxos_nats.REMEMBER_SECONDS", 3600)
+    monkeypatch.setattr("nats_warnings.RESUBSCRIBE_SECONDS", 0.1)
+    monkeypatch.setattr("nats_warnings.REMEMBER_SECONDS", 3600)
     inbox = Inbox()
     pattern, channel = "redpaxos:{demo.0}:A1:*", "redpaxos:{demo.0}:A1:p1"
     with closing(import_module("redpaxos_nats").Transport(allow(broker))) as transport:
