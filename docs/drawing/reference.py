@@ -18,6 +18,7 @@ from docs.drawing.public_api import API_PAGES, Page
 from redpaxos.admin.report import NodeStatus, Report, Server
 from redpaxos.admin.status import ClusterStatus
 from redpaxos.cli import cli
+from redpaxos.cli.actor_process import monitoring as worker_monitoring
 from redpaxos.gateway.serving import monitoring
 from redpaxos.node import metrics
 
@@ -37,6 +38,7 @@ def with_current_tables(page: str) -> str:
     tables = {
         "commands": _markdown_table(("command", "what it does"), _command_rows(cli)),
         "node metrics": _markdown_table(("metric", "type", "meaning"), _metric_rows(metrics.METRICS)),
+        "worker metrics": _markdown_table(("metric", "type", "meaning"), _metric_rows(worker_monitoring.METRICS)),
         "gateway metrics": _markdown_table(("metric", "type", "meaning"), _metric_rows(monitoring.METRICS)),
     }
     return _GENERATED_TABLE.sub(lambda found: found[1] + tables[found[2]], page)
@@ -132,13 +134,15 @@ def _help(text: str) -> Iterator[str]:
 
 def _metrics() -> Iterator[str]:
     yield _heading("Prometheus metrics", 0)
-    yield "With `--http`, nodes and gateways serve these at `/metrics`, along with the standard `process_*` metrics."
+    yield "With `--http`, nodes, workers and gateways serve these at `/metrics`, with the standard `process_*` metrics."
     yield _heading("Node metrics", 1)
     yield (
         "A node exports only the metrics of its roles. Counters also reset when a node restarts within its process, "
         "as it does after a membership change."
     )
     yield from _metric_list(metrics.PREFIX, metrics.METRICS)
+    yield _heading("Worker metrics", 1)
+    yield from _metric_list(worker_monitoring.PREFIX, worker_monitoring.METRICS)
     yield _heading("Gateway metrics", 1)
     yield from _metric_list(monitoring.PREFIX, monitoring.METRICS)
 
