@@ -1,8 +1,8 @@
 """The background check of a store, and the repair of damaged copies of chosen values.
 
-Each actor scrubs its own store. The actor runs these components directly (event_loop/cycles/scrub_driver.py), outside
-any Paxos group. They therefore work without a leader, and before the store is allowed to vote. The safety argument is
-in docs/internals/protocol.md#scrubbing-and-repair.
+Each event loop scrubs its own store. The event loop runs these components directly (event_loop/cycles/scrub_driver.py),
+outside any Paxos group. They therefore work without a leader, and before the store is allowed to vote. The safety
+argument is in docs/internals/protocol.md#scrubbing-and-repair.
 
 scrubber        checks every row within `scrub_seconds`, in small steps
 snapshot_check  checks the snapshot file in each pass, and saves a new one if it is damaged

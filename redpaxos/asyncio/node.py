@@ -55,9 +55,9 @@ class Node(Generic[Connecting]):
 
     @property
     def actors(self) -> dict[str, Any]:
-        """Return a read-only Pykka ActorRef for each running actor.
+        """Return a read-only Pykka ActorRef for each of the node's running event loops.
 
-        Waiting for an actor's reply blocks the event loop.
+        Waiting for a reply blocks asyncio's event loop.
         """
         return self._node.actors
 

@@ -83,7 +83,7 @@ class RoleActor(pykka.ThreadingActor):
         return None
 
     def report(self) -> dict[str, Any]:
-        """Return a copy of the actor's state, with the fields of `redpaxos status -o json`."""
+        """Return a copy of the event loop's state, with the fields of `redpaxos status -o json`."""
         if self._has_failed:
             raise pykka.ActorDeadError(f"{self} has failed")
         return copy.deepcopy(self._cycle.report())
@@ -114,7 +114,7 @@ class RoleActor(pykka.ThreadingActor):
 
 
 class NodeActorRef(pykka.ActorRef[Any]):
-    """A read-only reference to an actor of a node. Only the node may stop that actor or call its hooks."""
+    """A read-only reference to an event loop of a node. Only the node may stop that event loop or call its hooks."""
 
     def __init__(self, actor: RoleActor, interrupt: Callable[[], None]) -> None:
         super().__init__(actor)
@@ -127,7 +127,7 @@ class NodeActorRef(pykka.ActorRef[Any]):
     def ask(self, message: Any, *, block: bool = True, timeout: float | None = None) -> Any:
         """Request the "report". Any other message fails with TypeError.
 
-        The actor builds the report between two event loop iterations.
+        The event loop builds the report between two cycles.
         """
         answer: pykka.Future[Any]
         if _is_read(message):
@@ -148,9 +148,9 @@ class NodeActorRef(pykka.ActorRef[Any]):
 
 
 def _interrupt(interruptions: deque[None], mailbox: Mailbox) -> None:
-    """Make the actor pause serving, so that Pykka can deliver the next message in its inbox.
+    """Make the event loop pause serving, so that Pykka can deliver the next message in its inbox.
 
-    This function holds no reference to the actor, so that the actor's state can be freed.
+    This function holds no reference to the event loop, so that the event loop's state can be freed.
     """
     interruptions.append(None)
     mailbox.stop()

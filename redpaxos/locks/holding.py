@@ -61,7 +61,24 @@ log = logging.getLogger("redpaxos.locks")
 class Holding(Event):
     """One acquisition of a claim. It also serves as the claim's loss event, so it is truthy once the claim is lost.
 
-    Callers use the public methods, and the client's thread runs the others.
+    Callers use the public methods, and the client's thread runs the others. The states, in their order:
+
+    ========  =====================  =============  ===============================================================
+    State     Begins with            Set by         Meaning
+    ========  =====================  =============  ===============================================================
+    new       no `_handover`                        Nothing was sent.
+    waiting   `_handover`            client thread  An attempt creates its claim, and waits until that is first.
+    offered   `_handover` is done    client thread  take() decides between the caller and a revocation. After a
+                                                    revocation the caller sets `was_late`, and waits again.
+    held      `claim`                caller         The token is valid.
+    lost      the event is set       either         The claim may be gone. Most acquisitions skip this state.
+    released  `is_over`              either         The token is 0. Every earlier state can lead here.
+    ending    `_has_ended`           client thread  The claim is being removed. A failed attempt leads here too.
+    removed   `_removed` is done     client thread  release() has its answer.
+    ========  =====================  =============  ===============================================================
+
+    `is_leaving` and `has_left` enclose a holder's own removal of a held claim. The other flags say who holds or
+    watches the claim, and are no states.
     """
 
     # Callers set these.

@@ -34,7 +34,7 @@ class MonitorServer(ProbeServer):
                 case "/metrics":
                     return HTTPStatus.OK, METRICS_TYPE, generate_latest(self._registry)
                 case "/live":
-                    self._monitor.health()  # Raises TimeoutError if an actor hangs.
+                    self._monitor.health()  # Raises TimeoutError if an event loop hangs.
                     return verdict(problem="")
                 case "/ready":
                     return verdict(self._monitor.why_not_ready(self._monitor.health()))

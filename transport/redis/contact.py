@@ -214,7 +214,7 @@ class Contact:
 
 def _warn_once(server: str) -> None:
     """Warn that a server does not support patterns, once per process."""
-    # The threads of two actors may get here concurrently, and setdefault() is atomic.
+    # The threads of two event loops may get here concurrently, and setdefault() is atomic.
     own_entry = object()
     if _warned.setdefault(server, own_entry) is own_entry:
         _log.warning(

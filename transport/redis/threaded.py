@@ -34,7 +34,7 @@ class ThreadedTransport(PolledTransport):
     """
 
     server_check_seconds = 60.0
-    """Longer than for actors, because there are many clients, and the nodes notify them of a failover."""
+    """Longer than for event loops, because there are many clients, and the nodes notify them of a failover."""
 
     def __init__(self, addresses: Sequence[Address], wait_seconds: float = 0.0) -> None:
         super().__init__(addresses)

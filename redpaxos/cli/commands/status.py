@@ -181,12 +181,12 @@ def _show_node(cluster: Cluster, node: str, timeout: float, *, as_json: bool) ->
 
 
 def _check(cluster: Cluster, name: str, *, as_json: bool) -> int:
-    """Check that every actor of the node responds through Redis, and that the node is participating."""
+    """Check that every event loop of the node responds through Redis, and that the node is participating."""
     from redpaxos.admin.health import Health
     from redpaxos.admin.report import until_complete
 
     with cluster.connect() as client:
-        # Each actor responds separately. Wait for all of them, or until the timeout.
+        # Each event loop responds separately. Wait for all of them, or until the timeout.
         own = until_complete(name, client.reports(node=name, timeout=_CHECK_SECONDS))
         # The check compares the node with the others, which is unnecessary if the node does not respond.
         others = client.status(timeout=_OTHERS_SECONDS) if own else []
