@@ -18,8 +18,8 @@ import pykka
 
 from redpaxos.actors.advice import why_never_awaited
 from redpaxos.actors.compatibility import new_method, prefer_mixin
-from redpaxos.actors.feed import OnError
 from redpaxos.actors.member import Member
+from redpaxos.actors.subscriptions import OnError
 from redpaxos.actors.workers import ConsumeOptions
 from redpaxos.consumers.consumer import checked_name
 from redpaxos.consumers.job import checked_options
@@ -141,7 +141,9 @@ class Learner(Member):
             raise AddressError(str(error)) from error
         if self._paxos_closing.is_set():
             raise pykka.ActorDeadError(self._paxos_runtime.explain_failure() or f"learner {self.name} has stopped")
-        self._paxos_runtime.when_started(partial(self._paxos_feeds.add, receiver, from_revision, cluster_id, on_error))
+        self._paxos_runtime.when_started(
+            partial(self._paxos_subscriptions.add, receiver, from_revision, cluster_id, on_error)
+        )
 
 
 def _check_receiver(receiver: object) -> str:

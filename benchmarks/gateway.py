@@ -120,17 +120,17 @@ def _run_rounds(
 ) -> dict[str, list[Round]]:
     """Measure each case once per round. A case is a lock and the processes that serve it."""
     for lock, processes in cases.values():
-        _cycle(lock, processes, plan.round_seconds)  # Connects, and loads the script.
+        _loop(lock, processes, plan.round_seconds)  # Connects, and loads the script.
     rounds: dict[str, list[Round]] = {name: [] for name in cases}
     for number in range(plan.round_count):
         report_progress(f"a free lock, round {number + 1} of {plan.round_count}")
         # The nodes keep working briefly after a load, so vary the order of the cases.
         for name in sorted(cases, reverse=bool(number % 2)):
-            rounds[name].append(_cycle(*cases[name], plan.round_seconds))
+            rounds[name].append(_loop(*cases[name], plan.round_seconds))
     return rounds
 
 
-def _cycle(lock: Any, processes: Mapping[str, Sequence[int]], seconds: float) -> Round:
+def _loop(lock: Any, processes: Mapping[str, Sequence[int]], seconds: float) -> Round:
     """Acquire and release a lock repeatedly."""
     before = _cpu_seconds_by_kind(processes)
     latencies = []

@@ -38,7 +38,7 @@ class Connection(asyncio.Protocol):
             raise RuntimeError(f"{words[0].decode()} failed: {reply.result()!r}")
 
 
-Cycle = Callable[[Connection, bytes], Awaitable[None]]
+EventLoop = Callable[[Connection, bytes], Awaitable[None]]
 
 
 async def library_lock(connection: Connection, name: bytes) -> None:
@@ -53,7 +53,7 @@ async def native_lock(connection: Connection, name: bytes) -> None:
     await connection.call(b"UNLOCK", name, b"owner", expected=b":1")
 
 
-async def lock_rate(port: int, cycle: Cycle, task_count: int, connection_count: int, seconds: float) -> float:
+async def lock_rate(port: int, cycle: EventLoop, task_count: int, connection_count: int, seconds: float) -> float:
     """Return the cycles per second of all tasks together. Each task has its own lock."""
 
     async def repeat(number: int) -> int:

@@ -49,10 +49,10 @@ class RedlockLoad:
 
 @contextmanager
 def _open_lock(urls: tuple[str, ...], name: str) -> Iterator[Callable[[], None]]:
-    yield partial(_cycle, Redlock(key=name, masters=[redis.Redis.from_url(url) for url in urls]))
+    yield partial(_loop, Redlock(key=name, masters=[redis.Redis.from_url(url) for url in urls]))
 
 
-def _cycle(lock: Any) -> None:
+def _loop(lock: Any) -> None:
     if not lock.acquire():
         raise RuntimeError(f"{lock.key} was not acquired")
     lock.release()
@@ -60,5 +60,5 @@ def _cycle(lock: Any) -> None:
 
 def _work(lock: Any, window: Window) -> None:
     while (sent_at := time.perf_counter()) < window.end:
-        _cycle(lock)
+        _loop(lock)
         window.answered(sent_at, time.perf_counter())

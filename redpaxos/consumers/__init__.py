@@ -1,33 +1,33 @@
 """Named consumers, which process the log with any number of workers.
 
-consumer    the object that programs use
-status      describes consumers, and checks a trim against them
-job         checks the arguments of run()
-pitfalls    warns about runs that probably do not do what was intended
-handlers    checks a handler, and waits for its outcome
-threads     runs a worker whose calls block; redpaxos/asyncio/consumer.py runs one with tasks
-pool        the threads for those calls
+consumer      the object that programs use
+status        describes consumers, and checks a trim against them
+job           checks the arguments of run()
+pitfalls      warns about runs that probably do not do what was intended
+handlers      checks a handler, and waits for its outcome
+threads       runs a worker whose calls block; redpaxos/asyncio/consumer.py runs one with tasks
+pool          the threads for those calls
 actor_worker  runs a worker for actors on a thread of its own
-hand_off    passes calls to actors, without a thread switch for each
-receivers   waits for an actor's start, and checks that it can handle entries
-worker      one run: joins, outlasts outages, joins again, and leaves
-membership  a worker's time with one claim: decides when to call, fetch and commit
-scheduler   starts calls within the limits, and applies their outcomes
-calls       one call, which any thread or task may make
-feed        reads the entries of a worker's share
-backlogs    keeps each stream in order while others pass it, and forms batches
-parking     parks streams within the limits, several at a time
-turns       divides the time between retries and other calls
-streaks     slows the calls and the log while everything fails
-probes      calls parked entries again
-abandoned   tracks abandoned calls, and counts their late successes
-losses      decides which calls are recorded
-failures    counts and logs failed calls
-redaction   removes the error messages that may quote an erased value
-shares      changes the record: advances positions, divides the shards, and parks streams
-commits     writes under a worker's claim, and watches for the writes of others
-keys        reads and writes a consumer's keys
-waiting     alarms, and waiting for the first of several events
+hand_off      passes calls to actors, without a thread switch for each
+receivers     waits for an actor's start, and checks that it can handle entries
+worker        one run: joins, outlasts outages, joins again, and leaves
+tenure        a worker's time with one claim: decides when to call, fetch and commit
+scheduler     starts calls within the limits, and applies their outcomes
+calls         one call, which any thread or task may make
+feed          reads the entries of a worker's share
+backlogs      keeps each stream in order while others pass it, and forms batches
+parking       parks streams within the limits, several at a time
+turns         divides the time between retries and other calls
+streaks       slows the calls and the log while everything fails
+probes        calls parked entries again
+abandoned     tracks abandoned calls, and counts their late successes
+losses        decides which calls are recorded
+failures      counts and logs failed calls
+redaction     removes the error messages that may quote an erased value
+shares        changes the record: advances positions, divides the shards, and parks streams
+commits       writes under a worker's claim, and watches for the writes of others
+keys          reads and writes a consumer's keys
+waiting       alarms, and waiting for the first of several events
 
 A *worker* is one call of run(). It holds a claim, whose token identifies it, and is *lost* if the claim ends while it
 owns shards. A *shard* is the set of streams with one hash, and its *position* is the first revision that it has yet to

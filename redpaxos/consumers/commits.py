@@ -28,7 +28,7 @@ def copy_of(record: Record) -> Record:
 
 
 class Commits:
-    """The reads and writes of one membership. A write returns False if another came first."""
+    """The reads and writes of one tenure. A write returns False if another came first."""
 
     def __init__(self, job: Job, claim: Holding) -> None:
         self.stored: StoredConsumer | None = None  # As of the last commit; None if it must be read again.

@@ -118,7 +118,7 @@ def _optional_seconds(name: str, duration: float | timedelta | None) -> float:
 
 
 class Job(NamedTuple):
-    """What a worker's memberships have in common."""
+    """What a worker's tenures have in common."""
 
     keys: ConsumerKeys
     log_reader: LogReader

@@ -27,7 +27,7 @@ _STREAMS_PER_SECOND = 200  # After a write with this many parked streams, furthe
 
 
 class Parking:
-    """Parks the streams of one membership."""
+    """Parks the streams of one tenure."""
 
     def __init__(self, job: Job, token: int, backlogs: Backlogs, streak: Streak) -> None:
         self.held: set[str] = set()

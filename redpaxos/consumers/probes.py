@@ -25,7 +25,7 @@ _LOGGED_COUNT = 100  # Further failures of a round are only counted.
 
 
 class Probes:
-    """The probes of one membership. Without `retry_parked`, no round is ever due."""
+    """The probes of one tenure. Without `retry_parked`, no round is ever due."""
 
     def __init__(self, job: Job, streak: Streak) -> None:
         # The entries of the next calls, each with its cause if it is a dead letter.

@@ -17,7 +17,7 @@ from typing import Any, cast
 import pykka
 from pykka.messages import ProxyCall, ProxyGetAttr
 
-from redpaxos.event_loop.cycles.cycle import Cycle
+from redpaxos.event_loop.cycles.cycle import EventLoop
 from redpaxos.event_loop.incoming.mailbox import Mailbox
 from redpaxos.support.threads import AdoptedThread
 
@@ -29,13 +29,13 @@ class RoleActor(pykka.ThreadingActor):
 
     use_daemon_thread = True
 
-    def __init__(self, node: str, cycle: Cycle, mailbox: Mailbox) -> None:
+    def __init__(self, node: str, loop: EventLoop, mailbox: Mailbox) -> None:
         super().__init__()
         self.node = node
-        self.kind = cycle.kind
-        self._cycle = cycle
+        self.kind = loop.kind
+        self._loop = loop
         self._mailbox = mailbox
-        self._thread = AdoptedThread(f"{cycle.kind.title()}Actor-{node}")
+        self._thread = AdoptedThread(f"{loop.kind.title()}Actor-{node}")
         self._has_failed = False
         # One item for each mailbox stop that only interrupts the serving loop for a query.
         self._interruptions: deque[None] = deque()
@@ -44,10 +44,10 @@ class RoleActor(pykka.ThreadingActor):
         self._own_ref.tell("serve")
 
     @classmethod
-    def start(cls, node: str, cycle: Cycle, mailbox: Mailbox) -> "NodeActorRef":
+    def start(cls, node: str, loop: EventLoop, mailbox: Mailbox) -> "NodeActorRef":
         """Start the actor, and remove it from Pykka's registry, which belongs to the application."""
         try:
-            return cast("NodeActorRef", super().start(node, cycle, mailbox))
+            return cast("NodeActorRef", super().start(node, loop, mailbox))
         finally:
             # Pykka leaves an actor registered even if its thread could not start.
             for ref in pykka.ActorRegistry.get_by_class(cls):
@@ -63,7 +63,7 @@ class RoleActor(pykka.ThreadingActor):
 
     def on_start(self) -> None:
         """Start the roles. If that fails, Pykka calls no other hook, so the event loop itself notifies the node."""
-        self._run(self._cycle.start)
+        self._run(self._loop.start)
 
     def on_receive(self, message: Any) -> Any:
         """Answer a query, or serve until the mailbox is stopped or the next query arrives."""
@@ -86,22 +86,22 @@ class RoleActor(pykka.ThreadingActor):
         """Return a copy of the event loop's state, with the fields of `redpaxos status -o json`."""
         if self._has_failed:
             raise pykka.ActorDeadError(f"{self} has failed")
-        return copy.deepcopy(self._cycle.report())
+        return copy.deepcopy(self._loop.report())
 
     def on_stop(self) -> None:
         """Close the store."""
         if not self._has_failed:
-            self._run(self._cycle.stop)
+            self._run(self._loop.stop)
 
     def on_failure(self, exception_type: Any, exception_value: Any, traceback: Any) -> None:
         """Stop the whole node."""
         self._has_failed = True
-        self._run(lambda: self._cycle.fail(exception_value))
+        self._run(lambda: self._loop.fail(exception_value))
 
     def _serve(self) -> None:
         while self._mailbox.wait():
-            if not self._cycle.is_start_aborted:
-                self._cycle.run()
+            if not self._loop.is_start_aborted:
+                self._loop.run()
 
     def _run(self, step: Callable[[], None]) -> None:
         try:
@@ -110,7 +110,7 @@ class RoleActor(pykka.ThreadingActor):
             raise
         except BaseException as error:
             # On SystemExit and the like, Pykka would report no failure, and would stop the application's actors.
-            raise RuntimeError(f"{error!r} was raised on the thread of its {self._cycle.kind}") from error
+            raise RuntimeError(f"{error!r} was raised on the thread of its {self._loop.kind}") from error
 
 
 class NodeActorRef(pykka.ActorRef[Any]):

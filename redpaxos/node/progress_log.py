@@ -34,5 +34,5 @@ class ProgressLog:
                 self._check_counts[event] += 1
                 if self._check_counts[event] % _REPEAT_CHECK_COUNT == _FIRST_CHECK_COUNT:
                     _log.info("node %s %s", report.node, text, extra={"event": event})
-            elif not report.silent_actors and self._check_counts.pop(event, 0) >= _FIRST_CHECK_COUNT:
+            elif not report.silent_loops and self._check_counts.pop(event, 0) >= _FIRST_CHECK_COUNT:
                 _log.info("node %s %s", report.node, end_text, extra={"event": end_event})

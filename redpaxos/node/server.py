@@ -8,7 +8,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from redpaxos.errors import RedpaxosError
 from redpaxos.node.metrics import NodeMetrics
-from redpaxos.node.monitor import ActorRebuildingError, Monitor
+from redpaxos.node.monitor import LoopRebuildingError, Monitor
 from redpaxos.support.probes import METRICS_TYPE, Answer, ProbeServer, verdict
 
 _FILES = {
@@ -45,7 +45,7 @@ class MonitorServer(ProbeServer):
                     return HTTPStatus.OK, kind, (files("redpaxos.node") / "page" / name).read_bytes()
                 case _:
                     return HTTPStatus.NOT_FOUND, "text/plain", b"there are /, /metrics, /live and /ready\n"
-        except ActorRebuildingError as error:
+        except LoopRebuildingError as error:
             return verdict("" if path == "/live" else str(error))
         except TimeoutError:
             return verdict("an actor does not respond: its disk may be stalled")

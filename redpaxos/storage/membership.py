@@ -72,7 +72,7 @@ def check_cluster_id(node: str, stores: Mapping[str, Storage], given: str) -> No
             raise OptionMismatchError(Diagnosis(f"{problem}: check ", Option.CLUSTER_ID, " and ", Option.DATA_DIR))
 
 
-def cluster_id_for_actor(stores: Mapping[str, Storage], given: str = "") -> ClusterId:
+def cluster_id_for_loop(stores: Mapping[str, Storage], given: str = "") -> ClusterId:
     """Return the object that holds the cluster id for one event loop. `given` is the operator's --cluster-id."""
     # The second argument is the id of the acceptor's store; empty on a node without an acceptor.
     return ClusterId(given, stores[ACCEPTOR_STORE].identity.store_id if ACCEPTOR_STORE in stores else "")

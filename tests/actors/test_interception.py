@@ -11,7 +11,7 @@ from redpaxos.actors.interception import Interceptor
 from redpaxos.actors.link import Link
 from redpaxos.actors.local_reads import LocalReads
 from redpaxos.actors.messages import receipt_of
-from redpaxos.event_loop.cycles.acceptor import AcceptorCycle
+from redpaxos.event_loop.cycles.acceptor import AcceptorLoop
 from redpaxos.event_loop.incoming.mailbox import LocalDelivery
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.groups import LOG, decree_group
@@ -50,7 +50,7 @@ def interceptor():
 
 
 def new_stage(interceptor):
-    return Stage(partial(interceptor.make_cycle, AcceptorCycle))
+    return Stage(partial(interceptor.make_loop, AcceptorLoop))
 
 
 def take_all(interceptor):

@@ -1,4 +1,4 @@
-"""The hand-off is right wherever its threads switch. Pykka's loop, the scheduler and Membership.calls() are real."""
+"""The hand-off is right wherever its threads switch. Pykka's loop, the scheduler and Tenure.calls() are real."""
 
 import logging
 import math
@@ -15,7 +15,7 @@ from unittest.mock import Mock
 import pykka
 import pytest
 
-from redpaxos.consumers import calls, failures, hand_off, membership, pool, scheduler
+from redpaxos.consumers import calls, failures, hand_off, pool, scheduler, tenure
 from redpaxos.consumers.abandoned import AbandonedCalls
 from redpaxos.consumers.job import Job, checked_options
 from redpaxos.consumers.receivers import Receiver
@@ -26,7 +26,7 @@ from redpaxos.paxos.values import Entry
 from redpaxos.rpc.futures import Reply
 from tests.consumers import switching
 
-FILES = {module.__file__ for module in (calls, hand_off, membership, pool, scheduler)}
+FILES = {module.__file__ for module in (calls, hand_off, tenure, pool, scheduler)}
 STREAMS = "abab"
 KEYS = Mock()
 
@@ -53,11 +53,9 @@ class Worker:
         self.receivers = receivers
         self.job = Job(KEYS, None, self.options, Reply(), Reply(), 1, math.inf, 1000)
         claim = SimpleNamespace(token=1, sure_until=lambda: math.inf)
-        self._membership = membership.Membership(
-            self.job, claim, AbandonedCalls("books", self.options), Streak("books")
-        )
-        self.scheduler = self._membership.scheduler
-        self.backlogs = self._membership._backlogs  # noqa: SLF001
+        self._tenure = tenure.Tenure(self.job, claim, AbandonedCalls("books", self.options), Streak("books"))
+        self.scheduler = self._tenure.scheduler
+        self.backlogs = self._tenure._backlogs  # noqa: SLF001
         self.backlogs.capacity = len(STREAMS)
         self.backlogs.fresh += [
             Entry(revision=revision, slot=revision, ballot=Ballot(1, "p1"), id="", value=b"0", stream=stream)
@@ -89,7 +87,7 @@ class Worker:
                 self.is_waiting = False
 
     def calls(self):
-        return iter(self._alone()(partial(next, self._membership.calls(), None)), None)
+        return iter(self._alone()(partial(next, self._tenure.calls(), None)), None)
 
     def drain(self):
         with self._alone():
@@ -136,7 +134,7 @@ class Run:
                 patch.setattr(
                     module, "threading", SimpleNamespace(Lock=partial(switching.Lock, switcher), get_ident=int)
                 )
-            for module in (hand_off, membership, scheduler):
+            for module in (hand_off, tenure, scheduler):
                 patch.setattr(module, "monotonic", lambda: 1.0)
             patch.setattr(hand_off, "Bell", partial(switching.Bell, switcher))
             patch.setattr(pool, "queue", SimpleNamespace(SimpleQueue=partial(switching.Queue, switcher)))

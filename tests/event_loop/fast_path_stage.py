@@ -3,8 +3,8 @@
 from collections import Counter
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX
-from redpaxos.event_loop.cycles.acceptor import AcceptorCycle
-from redpaxos.event_loop.cycles.proposer import ProposerCycle
+from redpaxos.event_loop.cycles.acceptor import AcceptorLoop
+from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.event_loop.incoming.mailbox import LocalDelivery
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.context import STANDARD_MACHINES
@@ -138,7 +138,7 @@ class FastPathStage(Stage):
 
 def voting_acceptor():
     """Return the stage of an acceptor that has voted for n2 in slots 1 to 3, and knows n2 as a sender."""
-    stage = FastPathStage(AcceptorCycle)
+    stage = FastPathStage(AcceptorLoop)
     for slot in (1, 2, 3):
         stage.offer("n2", THRIFTY_TARGET, Accept(OTHER, slot, b"v", slot))
     stage.forget_acts()
@@ -149,7 +149,7 @@ class LeaderStage(FastPathStage):
     """The leader of three nodes, with one session whose next put takes the fast path and goes to n2 and itself."""
 
     def __init__(self):
-        super().__init__(ProposerCycle)
+        super().__init__(ProposerLoop)
         self._put_count = 0
         self.send_local(StartCampaign(ZERO))
         for member in MEMBERS:

@@ -1,6 +1,6 @@
 """A stage whose proposer leads the log."""
 
-from redpaxos.event_loop.cycles.proposer import ProposerCycle
+from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.messages.wire import Echo, Prepare, Probe, ProbeReply, Promise
 from tests.event_loop.stage import Stage
@@ -10,7 +10,7 @@ BALLOT = Ballot(1, "n1")
 
 def leading() -> Stage:
     """Return the proposer of the leader n1. n2 and n3 are also eligible, and n3 has answered its heartbeat."""
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     for _, expire in list(stage.timers.waiting):
         expire()
     stage.drain()

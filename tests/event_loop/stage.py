@@ -7,8 +7,8 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.channels.names import Channels
-from redpaxos.event_loop.cycles.acceptor import AcceptorCycle
-from redpaxos.event_loop.cycles.cycle import Cycle
+from redpaxos.event_loop.cycles.acceptor import AcceptorLoop
+from redpaxos.event_loop.cycles.cycle import EventLoop
 from redpaxos.event_loop.incoming.mailbox import Mailbox
 from redpaxos.event_loop.wiring import Host, Wiring
 from redpaxos.paxos.context import STANDARD_MACHINES, Machines, NodeContext
@@ -101,7 +101,7 @@ class Stage(Host):
 
     def __init__(
         self,
-        kind: type[Cycle] = AcceptorCycle,
+        kind: type[EventLoop] = AcceptorLoop,
         node: str = "n1",
         settings: Settings | None = None,
         storage: JournalStorage | None = None,

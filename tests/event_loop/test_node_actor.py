@@ -19,7 +19,7 @@ TEXTBOOK = ROOT / "actors"
 DEADLINE_SECONDS = 30
 
 
-class RecordingCycle:
+class RecordingLoop:
     """Runs once, and records its calls."""
 
     kind = "acceptor"
@@ -58,7 +58,7 @@ class RecordingCycle:
 
 
 def test_an_actor_runs_and_stops_on_a_daemon_thread_started_by_the_library():
-    cycle = RecordingCycle()
+    cycle = RecordingLoop()
     thread = cycle.run_as_actor()
     assert cycle.calls == ["run", "stop"]
     assert (thread.name, thread.daemon, hasattr(thread, OWN_FLAG)) == ("AcceptorActor-n1", True, True)
@@ -68,7 +68,7 @@ def test_an_actor_runs_and_stops_on_a_daemon_thread_started_by_the_library():
     ("raised", "reported"), [(OSError, OSError), (MemoryError, MemoryError), (SystemExit, RuntimeError)]
 )
 def test_an_actor_fails_once_and_does_not_stop_cleanly(raised, reported):
-    cycle = RecordingCycle(raised())
+    cycle = RecordingLoop(raised())
     cycle.run_as_actor()
     assert cycle.calls == ["run", reported]
 
@@ -83,7 +83,7 @@ def test_the_registry_does_not_reach_an_actor_even_while_it_starts(monkeypatch):
         stopped.extend(pykka.ActorRegistry.stop_all(timeout=DEADLINE_SECONDS))
 
     monkeypatch.setattr(pykka.ActorRegistry, "register", register_and_stop_all)
-    cycle = RecordingCycle()
+    cycle = RecordingLoop()
     cycle.run_as_actor()
     assert (stopped, cycle.calls) == ([False], ["run", "stop"])
 
@@ -94,7 +94,7 @@ def test_an_actor_whose_thread_cannot_start_is_not_left_in_the_registry(monkeypa
 
     monkeypatch.setattr(threading.Thread, "start", refuse)
     with pytest.raises(RuntimeError, match="new thread"):
-        RecordingCycle().run_as_actor()
+        RecordingLoop().run_as_actor()
     assert pykka.ActorRegistry.get_by_class(RoleActor) == []
 
 

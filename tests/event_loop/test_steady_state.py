@@ -5,9 +5,9 @@ import threading
 import pytest
 
 from redpaxos.channels.names import LEARNER_SUFFIX, OTHER_ACCEPTORS
-from redpaxos.event_loop.cycles.acceptor import AcceptorCycle
-from redpaxos.event_loop.cycles.learner import LearnerCycle
-from redpaxos.event_loop.cycles.proposer import ProposerCycle
+from redpaxos.event_loop.cycles.acceptor import AcceptorLoop
+from redpaxos.event_loop.cycles.learner import LearnerLoop
+from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.event_loop.fast_path.entrance import Entrance
 from redpaxos.event_loop.incoming.mailbox import Failure, Mailbox
 from redpaxos.paxos.ballot import END_SLOT, Ballot
@@ -81,7 +81,7 @@ def own_accept(stage, slot, value=b"v"):
 
 def timed_acceptor():
     """Return the stage of an acceptor that declined its first inline call, and then voted quickly on its own thread."""
-    stage = beside_another(AcceptorCycle, release=3)
+    stage = beside_another(AcceptorLoop, release=3)
     assert not stage.actor.entrance.inline_cycle(*own_accept(stage, 0))
     stage.put_frame(*own_accept(stage, 0))
     stage.drain()
@@ -93,13 +93,13 @@ def timed_acceptor():
 
 
 def test_a_proposal_is_handed_to_the_local_acceptor_after_it_is_published_for_the_others():
-    propose(stage := beside_another(ProposerCycle))
+    propose(stage := beside_another(ProposerLoop))
     assert ways_of(stage, Accept) == [("publish", TO_OTHERS), ("hand over", TO_OTHERS)]
     assert ways_of(stage, Prepare) == [("publish", CHANNELS.outgoing("acceptors", "n1"))]
 
 
 def test_before_finalization_a_proposal_is_published_where_release_3_receives_it():
-    propose(stage := beside_another(ProposerCycle, release=3))
+    propose(stage := beside_another(ProposerLoop, release=3))
     assert ways_of(stage, Accept) == [("publish", CHANNELS.outgoing("acceptors", "n1"))]
 
 
@@ -109,7 +109,7 @@ def test_an_acceptor_receives_what_other_members_send_to_their_remote_acceptors(
 
 
 def test_only_the_vote_for_the_local_node_is_handed_over_and_only_after_its_sync():
-    stage = beside_another(AcceptorCycle)
+    stage = beside_another(AcceptorLoop)
     stage.put_frame(*own_accept(stage, 0))
     stage.play("n2", Accept(OTHER, 1, b"w", 0))
     assert (stage.acts[0], stage.storage.syncs[-1]) == ("write", True)
@@ -120,7 +120,7 @@ def test_only_the_vote_for_the_local_node_is_handed_over_and_only_after_its_sync
 
 
 def test_an_acceptor_that_hands_over_its_votes_also_hands_over_its_write_positions():
-    stage = beside_another(AcceptorCycle)
+    stage = beside_another(AcceptorLoop)
     stage.put_frame(*own_accept(stage, 0))
     stage.drain()
     for _, expire in list(stage.wiring.timers.waiting):
@@ -233,7 +233,7 @@ def test_the_error_of_an_inline_call_comes_before_all_else_and_ends_the_inline_c
 
 def learner_of(*values):
     """Return the stage of a learner that has learned these values, each in a cycle of its own."""
-    stage = Stage(LearnerCycle)
+    stage = Stage(LearnerLoop)
     stage.play("n2", Heartbeat(OTHER, 0, 1), target="everyone")
     for slot, value in enumerate(values):
         stage.play("n2", Decided(OTHER, slot, value), target="learners")
@@ -284,7 +284,7 @@ def test_slots_are_written_before_the_store_is_closed():
 
 
 def test_truncation_keeps_up_however_many_slots_come_between_two_timers():
-    stage = Stage(LearnerCycle, settings=Settings(snapshot_bytes=1024, kept_log_bytes=1024, snapshot_pause_seconds=0.0))
+    stage = Stage(LearnerLoop, settings=Settings(snapshot_bytes=1024, kept_log_bytes=1024, snapshot_pause_seconds=0.0))
     stage.play("n2", SnapshotSaved(END_SLOT - 1, 0), target="everyone")
     for slot in range(1000):
         stage.play("n2", Decided(OTHER, slot, NOOP), target="learners")

@@ -103,7 +103,7 @@ def test_a_learner_whose_revisions_differ_stops():
         # No client reads from the learner, so only the checks of its own writes and digests would object.
         learner.disks["log"]._disk_observer = NullObserver()  # noqa: SLF001
         simulation.cluster.on_replica_progress = lambda node, replica: None
-        learner.runner.actors[0].actor.log_replica.next_revision ^= 64
+        learner.runner.loops[0].loop.log_replica.next_revision ^= 64
 
     simulation.world.at(1.0, flip)
     assert simulation.run().violation is None

@@ -12,8 +12,8 @@ _LENGTH = 2000
 class Rejections:
     """Tracks one event loop's rejected messages. All bad frames from a sender are counted, but only one is logged."""
 
-    def __init__(self, actor_name: str, warn: Callable[[str, str], None]) -> None:
-        self._actor_name = actor_name
+    def __init__(self, loop_name: str, warn: Callable[[str, str], None]) -> None:
+        self._loop_name = loop_name
         self._warn = warn
         # How many messages were rejected, by kind.
         self.refused: Counter[str] = Counter()
@@ -38,7 +38,7 @@ class Rejections:
         senders.add(sender)
         if len(warning) > _LENGTH:
             warning = warning[:_LENGTH] + "…"
-        self._warn("refused", _printable(f"{self._actor_name} {warning}"))
+        self._warn("refused", _printable(f"{self._loop_name} {warning}"))
 
 
 def _printable(line: str) -> str:

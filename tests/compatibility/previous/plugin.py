@@ -66,12 +66,13 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 
 
 def pytest_load_initial_conftests() -> None:
-    """Provide the private modules that have moved, so that a helper's import does not cost a file its public tests."""
-    for former, package in read_release().moved.items():
-        sys.modules[former] = ModuleType(former)
-        for module in pkgutil.iter_modules(importlib.import_module(package).__path__, f"{package}."):
-            names = vars(importlib.import_module(module.name))
-            vars(sys.modules[former]).update({name: names[name] for name in names if not name.startswith("_")})
+    """Provide the former private names, so that a helper's import does not cost a file its public tests."""
+    for former, current in read_release().renamed.items():
+        target = pkgutil.resolve_name(current)
+        if isinstance(target, ModuleType):
+            sys.modules[former] = target
+        parent, _, name = former.rpartition(".")
+        setattr(importlib.import_module(parent), name, target)
 
 
 def pytest_sessionstart() -> None:

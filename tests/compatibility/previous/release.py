@@ -26,7 +26,7 @@ class Release(msgspec.Struct, forbid_unknown_fields=True):
     programs: list[str]
     tests: list[str]
     excluded: dict[Literal["private-name", "corrected-result"], dict[str, Reason]]
-    moved: dict[str, str] = {}
+    renamed: dict[str, str] = {}
 
     @property
     def excluded_ids(self) -> set[str]:

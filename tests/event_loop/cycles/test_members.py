@@ -4,9 +4,9 @@ import itertools
 
 import pytest
 
-from redpaxos.event_loop.cycles.acceptor import AcceptorCycle
-from redpaxos.event_loop.cycles.cycle import Cycle
-from redpaxos.event_loop.cycles.proposer import ProposerCycle
+from redpaxos.event_loop.cycles.acceptor import AcceptorLoop
+from redpaxos.event_loop.cycles.cycle import EventLoop
+from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, members_group
 from redpaxos.paxos.members import Membership, encode_members, first_members
@@ -151,8 +151,8 @@ def frame(members: Membership, message: WireMessage, source: str = "n2") -> tupl
     return CHANNELS.outgoing("everyone", source), CODEC.encode(envelope)
 
 
-@pytest.mark.parametrize("kind", [AcceptorCycle, ProposerCycle])
-def test_an_actor_that_learns_of_newer_members_restarts_with_them(kind: type[Cycle]) -> None:
+@pytest.mark.parametrize("kind", [AcceptorLoop, ProposerLoop])
+def test_an_actor_that_learns_of_newer_members_restarts_with_them(kind: type[EventLoop]) -> None:
     stage = Stage(kind, membership=FOUNDERS)
     stage.put_frame(*frame(LATER, Members(LATER)))
     stage.drain()
@@ -230,7 +230,7 @@ def receive(stage: Stage, *messages: tuple[str, str, WireMessage], store_id: str
 
 @pytest.mark.parametrize(("node", "restarts"), [("n1", True), ("n3", False)])
 def test_a_node_that_learns_of_a_change_restarts_unless_it_is_removed(node: str, restarts: bool) -> None:
-    stage, two = Stage(ProposerCycle, node), FOUNDERS.without("n3", 1)
+    stage, two = Stage(ProposerLoop, node), FOUNDERS.without("n3", 1)
     receive(stage, ("n2", members_group(1), Decided(Ballot(1, "n2"), 0, decided(two))))
     assert stage.restarts == [two] * restarts
 
@@ -246,7 +246,7 @@ def test_an_acceptor_remembers_one_log_store_for_each_member_id_of_a_name() -> N
 
 
 def test_a_rejoined_name_campaigns_above_every_round_of_its_old_disk() -> None:
-    stage = Stage(ProposerCycle, "n3", membership=RETURNED)
+    stage = Stage(ProposerLoop, "n3", membership=RETURNED)
     stage.put("client-1", Query("id", 1, stage.storage.identity.incarnation), group="decree:colour", store="")
     stage.drain()
     assert stage.said == [Prepare(Ballot(10**9 + 1, "n3"), 0)]

@@ -3,10 +3,10 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.event_loop.cycles.acceptor import AcceptorCycle
-from redpaxos.event_loop.cycles.cycle import Cycle
-from redpaxos.event_loop.cycles.learner import LearnerCycle
-from redpaxos.event_loop.cycles.proposer import ProposerCycle
+from redpaxos.event_loop.cycles.acceptor import AcceptorLoop
+from redpaxos.event_loop.cycles.cycle import EventLoop
+from redpaxos.event_loop.cycles.learner import LearnerLoop
+from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
@@ -75,7 +75,7 @@ def test_an_acceptors_answer_counts_only_for_the_store_that_asked(stage: Stage) 
     channel, promise = stage.sent[-1]
     assert channel == CHANNELS.outgoing("n2/desk", "n1")
     assert promise.addressee == "store-of-n2"
-    caller = Stage(ProposerCycle, "n2")
+    caller = Stage(ProposerLoop, "n2")
     caller.put_frame(channel, CODEC.encode(promise))
     caller.drain()
     assert not caller.refused
@@ -87,7 +87,7 @@ def test_an_acceptors_answer_counts_only_for_the_store_that_asked(stage: Stage) 
 
 
 def test_a_late_message_from_a_nodes_former_store_does_not_make_it_reject_itself() -> None:
-    stage = Stage(ProposerCycle, "n1")
+    stage = Stage(ProposerLoop, "n1")
     former = Envelope("demo", "n1", "log", "the store before", 7, 1, (GroupMessage(LOG, AskReport()),), FINGERPRINT)
     stage.put_frame(CHANNELS.outgoing("n1", "n1"), CODEC.encode(former))
     stage.drain()
@@ -127,7 +127,7 @@ def n2_frame(store: str, store_id: str, message: WireMessage, incarnation: int =
     )
 
 
-@pytest.mark.parametrize("kind", [LearnerCycle, ProposerCycle])
+@pytest.mark.parametrize("kind", [LearnerLoop, ProposerLoop])
 @pytest.mark.parametrize(
     ("store", "early", "proving"),
     [
@@ -136,7 +136,7 @@ def n2_frame(store: str, store_id: str, message: WireMessage, incarnation: int =
     ],
 )
 def test_an_empty_disk_that_was_started_by_mistake_does_not_shut_out_the_original(
-    kind: type[Cycle], store: str, early: WireMessage, proving: WireMessage
+    kind: type[EventLoop], store: str, early: WireMessage, proving: WireMessage
 ) -> None:
     stage = Stage(kind)
     stage.put_frame(ACCEPTORS_FROM_N2, n2_frame(store, EMPTY, early))
@@ -176,7 +176,7 @@ def test_an_acceptor_remembers_a_proposers_store_when_it_promises_and_not_before
 
 
 def test_frames_from_two_disks_are_not_duplicates_of_each_other() -> None:
-    stage = Stage(LearnerCycle)
+    stage = Stage(LearnerLoop)
     stage.put_frame(ACCEPTORS_FROM_N2, n2_frame("acceptor", EMPTY, RegisterStore(EMPTY), incarnation=7))
     stage.put_frame(ACCEPTORS_FROM_N2, n2_frame("acceptor", ORIGINAL, Accepted(BALLOT, 0, 0), incarnation=2))
     stage.drain()
@@ -184,7 +184,7 @@ def test_frames_from_two_disks_are_not_duplicates_of_each_other() -> None:
 
 
 def test_a_proposer_that_few_acceptors_reject_continues_and_logs_it_once() -> None:
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     for _ in range(3):
         # Neither a repetition nor a node that does not vote counts as one more acceptor.
         for source in ("n2", "x1"):
@@ -265,7 +265,7 @@ def own_frame(
 
 
 def test_a_nodes_own_messages_of_any_incarnation_do_not_indicate_a_clone() -> None:
-    stage = Stage(ProposerCycle, storage=JournalStorage("n1", [], boot_count=2))
+    stage = Stage(ProposerLoop, storage=JournalStorage("n1", [], boot_count=2))
     stage.put_frame(*own_frame(stage, 1, 99))
     stage.drain()
     assert stage.sent
@@ -279,7 +279,7 @@ def test_a_nodes_own_message_does_not_indicate_a_clone_after_replies_to_very_man
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr("redpaxos.channels.sequence_numbers._CHANNEL_COUNT", 3)
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     for number in range(10):
         stage.play(f"c{number}", AskReport(), target="n1", store="")
     # The request that it sent to itself at startup arrives again.
@@ -290,7 +290,7 @@ def test_a_nodes_own_message_does_not_indicate_a_clone_after_replies_to_very_man
 
 
 def test_a_clone_is_detected_by_its_decisions_although_they_do_not_wake_the_actor() -> None:
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     deliver = stage.transport.subscriptions[CHANNELS.incoming("learners")]
     channel, former_message = own_frame(stage, 0, 7, "learners")
     for payload in (b"rubbish", former_message, own_frame(stage, 2, 1, "learners")[1]):
@@ -304,14 +304,14 @@ def test_a_clone_is_detected_by_its_decisions_although_they_do_not_wake_the_acto
 def test_a_message_in_a_nodes_name_that_it_never_sent_reveals_a_clone(
     boot_count: int, number: int, nonce: int | None
 ) -> None:
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     stage.put_frame(*own_frame(stage, boot_count, number, nonce=nonce))
     with pytest.raises(PeerStoreMismatchError, match=r"is stale: .* its twin"):
         stage.drain()
 
 
 def test_before_finalization_neither_a_store_nor_its_clone_is_used_again_once_both_have_sent_messages() -> None:
-    original, copy = Stage(ProposerCycle), Stage(ProposerCycle, storage=JournalStorage("n1", [], boot_count=2))
+    original, copy = Stage(ProposerLoop), Stage(ProposerLoop, storage=JournalStorage("n1", [], boot_count=2))
     original.put_frame(*own_frame(original, 2, 1))
     with pytest.raises(StoreBehindError) as found:
         original.drain()
@@ -327,7 +327,7 @@ def test_before_finalization_neither_a_store_nor_its_clone_is_used_again_once_bo
 
 
 def test_a_copy_that_was_opened_less_often_learns_of_the_other_process() -> None:
-    stage = Stage(ProposerCycle, storage=JournalStorage("n1", [], boot_count=2))
+    stage = Stage(ProposerLoop, storage=JournalStorage("n1", [], boot_count=2))
     stage.put_frame(*own_frame(stage, 1, 1, target="n1"))
     stage.drain()
     assert stage.sent[0][0] == CHANNELS.outgoing("n1", "n1")
@@ -371,8 +371,10 @@ def test_a_node_with_other_members_is_rejected_because_majorities_may_not_inters
         Heartbeat(Ballot(9, "c1"), 0),
     ],
 )
-@pytest.mark.parametrize("kind", [AcceptorCycle, ProposerCycle])
-def test_messages_that_only_nodes_may_send_are_rejected_from_clients(kind: type[Cycle], message: WireMessage) -> None:
+@pytest.mark.parametrize("kind", [AcceptorLoop, ProposerLoop])
+def test_messages_that_only_nodes_may_send_are_rejected_from_clients(
+    kind: type[EventLoop], message: WireMessage
+) -> None:
     stage = Stage(kind)
     stage.play("c1", message, store="", target="everyone")
     assert (stage.refused, stage.writes, stage.said) == ({"forged": 1}, [], [])

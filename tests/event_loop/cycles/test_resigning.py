@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.event_loop.cycles.proposer import ProposerCycle
+from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.leadership import Ready, Resigned
 from redpaxos.paxos.messages.wire import (
@@ -42,6 +42,6 @@ def test_a_leader_that_was_transferring_leadership_names_that_transferee() -> No
 
 
 def test_a_node_that_does_not_lead_does_not_resign() -> None:
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     fail(stage)
     assert stage.said == []

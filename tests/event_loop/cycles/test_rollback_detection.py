@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.event_loop.cycles.proposer import ProposerCycle
+from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.membership.peers import StoreBehindError
@@ -82,7 +82,7 @@ def test_the_roles_of_an_actor_that_may_be_a_clone_send_nothing():
 
 
 def test_an_open_decree_discards_the_promise_of_a_store_that_another_member_knows_more_about():
-    stage, group = turned(kind=ProposerCycle), decree_group("who")
+    stage, group = turned(kind=ProposerLoop), decree_group("who")
     meet(stage, "n2", "acceptor"), meet(stage, "n3", "acceptor")
     submit = Submit(commands=(Command("id", b"1"),), attempt=1, incarnation=stage.storage.identity.incarnation)
     stage.play("client-1", submit, target="n1", group=group, store="")

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.event_loop.cycles.learner import LearnerCycle
+from redpaxos.event_loop.cycles.learner import LearnerLoop
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.errors import DamagedStateError, LogDiffersError, NoMajorityDigestError, StateDiffersError
 from redpaxos.paxos.groups import LOG
@@ -23,7 +23,7 @@ VALUE = encode_batch(BALLOT, (OpenSession("c", 1, 1000),))
 
 def executed(settings: Settings) -> Stage:
     """Return a learner that has executed one slot."""
-    stage = Stage(LearnerCycle, settings=settings)
+    stage = Stage(LearnerLoop, settings=settings)
     stage.put("n2", Decided(BALLOT, 0, VALUE), target="learners")
     stage.drain()
     return stage
@@ -59,16 +59,16 @@ def test_an_actor_that_restarts_in_its_process_keeps_the_state_and_saves_no_snap
     assert list(stage.storage.snapshot_file.saved()) == []
     again = JournalStorage("n1", [])
     again.write([Learned(LOG, 0, BALLOT, VALUE, 1, 0, ())], sync=True)
-    following = Stage(LearnerCycle, storage=again, former=stage.kept[0])
+    following = Stage(LearnerLoop, storage=again, former=stage.kept[0])
     assert following.wiring.former is None
     following.actor.stop()
     assert len(list(following.storage.snapshot_file.saved())) > 0, "the last incarnation saves it"
 
 
 def test_a_replica_that_one_incarnation_did_not_use_is_kept_for_the_next() -> None:
-    stage = Stage(LearnerCycle)
+    stage = Stage(LearnerLoop)
     stage.wiring.former = unused = Replica(LOG, JournalStorage("n1", []))
-    LearnerCycle(stage.wiring).stop()
+    LearnerLoop(stage.wiring).stop()
     assert stage.kept == [unused]
 
 
@@ -91,7 +91,7 @@ def test_a_snapshot_that_differs_from_the_majority_is_not_used_again() -> None:
     storage.write([Learned(LOG, slot, BALLOT, value, 1, 0, ()) for slot, value in enumerate(values)], sync=True)
     storage.snapshot_file.save(SnapshotPart(1, 0, b"what was saved", b"its digest"))
     with pytest.raises(StateDiffersError):
-        Stage(LearnerCycle, storage=storage)
+        Stage(LearnerLoop, storage=storage)
     assert (list(storage.snapshot_file.saved()), storage.closed) == ([], True)
 
 
@@ -133,7 +133,7 @@ def test_the_log_is_synced_before_a_snapshot_is_complete() -> None:
 
 @pytest.mark.parametrize(("member", "is_kept"), [("n1", True), ("n2", False)])
 def test_the_only_member_keeps_its_snapshot_even_if_learners_outvote_it(member: str, is_kept: bool) -> None:
-    stage = Stage(LearnerCycle, membership=first_members((member,)))
+    stage = Stage(LearnerLoop, membership=first_members((member,)))
     stage.storage.write([Truncated(LOG, 1)], sync=True)
     stage.storage.snapshot_file.save(SnapshotPart(1, 0, b"what was saved", b"its digest"))
     stage.actor.fail(StateDiffersError("two learners agree, this node does not"))
@@ -145,7 +145,7 @@ def _fail(part: object, can_restore: object = None) -> None:
 
 
 def test_a_replica_reports_that_it_is_complete_only_once_the_required_slots_are_synced(monkeypatch) -> None:
-    stage = Stage(LearnerCycle)
+    stage = Stage(LearnerLoop)
     stage.put("n2", Heartbeat(BALLOT, 1), target="everyone")
     stage.drain()
     assert stage.actor.report()["required_slots"] == 1

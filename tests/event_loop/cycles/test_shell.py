@@ -2,9 +2,9 @@
 
 import pytest
 
-from redpaxos.event_loop.cycles.acceptor import AcceptorCycle
-from redpaxos.event_loop.cycles.learner import LearnerCycle
-from redpaxos.event_loop.cycles.proposer import ProposerCycle
+from redpaxos.event_loop.cycles.acceptor import AcceptorLoop
+from redpaxos.event_loop.cycles.learner import LearnerLoop
+from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.event_loop.incoming.rejections import Rejections
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.effects import Announcement
@@ -60,7 +60,7 @@ def test_it_writes_before_it_sends(stage: Stage) -> None:
 def test_promises_and_votes_are_synced_and_what_a_quorum_has_on_disk_is_not(stage: Stage) -> None:
     stage.play("n2", Accept(BALLOT, 0, b"v", 0))
     assert stage.storage.syncs == [True]
-    learner = Stage(LearnerCycle)
+    learner = Stage(LearnerLoop)
     for slot in (0, 1):
         learner.play(
             "n2", ChosenPage(slot, ((BALLOT, encode_batch(BALLOT, (Command("", b"1"),))),), slot + 1), target="n1"
@@ -80,7 +80,7 @@ def test_one_cycle_makes_one_write_for_any_number_of_messages(stage: Stage) -> N
 
 
 def test_slow_commands_are_executed_after_the_answers_were_sent() -> None:
-    learner = Stage(LearnerCycle)
+    learner = Stage(LearnerLoop)
     values = [encode_batch(BALLOT, (Command("", b"x" * size),)) for size in (SLOW_VALUE_BYTES, 1)]
     learner.put("n2", ChosenPage(0, tuple((BALLOT, value) for value in values), 2), AskReport(), target="n1")
     learner.drain()
@@ -92,7 +92,7 @@ def test_slow_commands_are_executed_after_the_answers_were_sent() -> None:
 
 def test_a_decision_makes_no_roles_unless_a_client_asks_for_it_in_the_same_cycle() -> None:
     value = encode_batch(BALLOT, (Command("id", b"1"),))
-    learner = Stage(ProposerCycle)
+    learner = Stage(ProposerLoop)
     learner.put("n2", Decided(BALLOT, 0, value), target="learners", group="decree:colour")
     learner.drain()
     assert [record.group for records in learner.writes for record in records if isinstance(record, Learned)] == [
@@ -288,7 +288,7 @@ def test_a_channel_with_a_very_long_name_fills_neither_the_log_nor_the_mailbox()
     for number in range(3):
         rejections.refuse("not a frame", "x" * 1_000_000 + str(number), f"0 bytes, on {'x' * 1_000_000}")
     assert [(len(line) < 3000, line[-2:]) for line in lines] == [(True, "x…")]
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     before = stage.mailbox.dropped_count
     for _ in range(200):
         stage.mailbox.deliver("x" * 1_000_000, b"")
@@ -298,7 +298,7 @@ def test_a_channel_with_a_very_long_name_fills_neither_the_log_nor_the_mailbox()
 def test_a_proposal_that_is_far_too_long_is_not_parsed(monkeypatch: pytest.MonkeyPatch) -> None:
     parsed: list[bytes] = []
     monkeypatch.setattr("redpaxos.paxos.published.parsing.parse_request", parsed.append)
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     stage.put_frame(CHANNELS.json_channel("propose"), b'{"value": [' + b"[]," * 5_000_000 + b"1]}")
     stage.drain()
     stage.milliseconds += 3000  # Until then, the starting proposer leaves the proposal queued.
@@ -313,7 +313,7 @@ def test_there_is_one_log(stage: Stage) -> None:
 
 
 def test_conflicting_votes_for_a_decree_are_logged_and_stop_no_node() -> None:
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     group = decree_group("colour")
     submit = Submit((Command("a", b"1"),), 1, stage.storage.identity.incarnation)
     stage.put_messages("client", GroupMessage(group, submit), target="n1/desk", store="")
@@ -366,13 +366,13 @@ def test_frames_out_of_order_are_all_handled_and_leave_no_gap(stage: Stage) -> N
 @pytest.mark.parametrize(
     ("kind", "audiences"),
     [
-        (AcceptorCycle, ["acceptors", "everyone", "n1"]),
-        (LearnerCycle, ["everyone", "learners", "n1", "n1/desk"]),
-        (ProposerCycle, ["everyone", "learners", "n1", "n1/desk", "proposers"]),
+        (AcceptorLoop, ["acceptors", "everyone", "n1"]),
+        (LearnerLoop, ["everyone", "learners", "n1", "n1/desk"]),
+        (ProposerLoop, ["everyone", "learners", "n1", "n1/desk", "proposers"]),
     ],
 )
 def test_each_actor_subscribes_to_its_audiences_and_its_own_node(
-    kind: type[AcceptorCycle], audiences: list[str]
+    kind: type[AcceptorLoop], audiences: list[str]
 ) -> None:
     received = Stage(kind).transport.subscriptions
     assert {channel for channel in received if channel.endswith(":from:*")} == {
@@ -383,17 +383,17 @@ def test_each_actor_subscribes_to_its_audiences_and_its_own_node(
 @pytest.mark.parametrize(
     ("kind", "fields"),
     [
-        (AcceptorCycle, {"promised", "chosen_through"}),
-        (LearnerCycle, {"slots", "revision"}),
-        (ProposerCycle, {"phase", "leader", "round"}),
+        (AcceptorLoop, {"promised", "chosen_through"}),
+        (LearnerLoop, {"slots", "revision"}),
+        (ProposerLoop, {"phase", "leader", "round"}),
     ],
 )
 def test_every_actor_sends_one_report_a_cycle_to_each_client_that_asks(
-    kind: type[AcceptorCycle], fields: set[str]
+    kind: type[AcceptorLoop], fields: set[str]
 ) -> None:
     stage = Stage(kind)
     stage.play(
-        "n1", target="n1", store="log" if kind is AcceptorCycle else "acceptor"
+        "n1", target="n1", store="log" if kind is AcceptorLoop else "acceptor"
     )  # It receives its own messages, so it is not mute.
     stage.play("c1", *[AskReport()] * 100, store="")
     (report,) = stage.said
@@ -412,7 +412,7 @@ def test_a_delivered_frame_only_waits_in_the_mailbox(stage: Stage) -> None:
 
 
 def test_an_actor_that_cannot_start_notifies_its_node() -> None:
-    class Refused(AcceptorCycle):
+    class Refused(AcceptorLoop):
         def subscribe(self) -> None:
             raise TransportError("no permission to subscribe")
 
@@ -452,7 +452,7 @@ def test_large_decrees_are_not_all_kept_in_memory(received: list[tuple[str, Prep
 
 @pytest.mark.slow
 def test_a_group_that_waits_for_something_is_not_evicted() -> None:
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     submit = Submit((Command("id", b"1"),), 1, stage.storage.identity.incarnation)
     stage.play("c1", submit, target="n1", group="decree:busy", store="")
     for number in range(4200):
@@ -473,7 +473,7 @@ def test_a_store_is_closed_when_the_actor_stops(stage: Stage) -> None:
 
 
 def test_a_vote_that_is_delivered_twice_does_not_make_a_quorum() -> None:
-    stage = Stage(LearnerCycle)
+    stage = Stage(LearnerLoop)
     vote = stage.frame(
         "n3", VotesPage((Vote(0, BALLOT, encode_batch(BALLOT, ())),)), target="learners", store="acceptor"
     )
@@ -484,7 +484,7 @@ def test_a_vote_that_is_delivered_twice_does_not_make_a_quorum() -> None:
 
 
 def test_a_promise_that_is_delivered_twice_elects_nobody() -> None:
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     submit = Submit((Command("id", b"1"),), 1, stage.storage.identity.incarnation)
     stage.play("c1", submit, target="n1", group="decree:colour", store="")
     assert any(isinstance(message, Prepare) for message in stage.said)

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from redpaxos.event_loop.cycles.learner import LearnerCycle
+from redpaxos.event_loop.cycles.learner import LearnerLoop
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
@@ -23,7 +23,7 @@ def started(directory: Path, *, is_truncated: bool = False) -> Stage:
     storage = JournalStorage("n1", [])
     storage.snapshot_file = DiskSnapshotFile(directory / "log")
     storage.write([Learned(LOG, 0, BALLOT, VALUE, 1, 0, ()), Truncated(LOG, int(is_truncated))], sync=True)
-    return Stage(LearnerCycle, storage=storage, membership=first_members(("n1",)))
+    return Stage(LearnerLoop, storage=storage, membership=first_members(("n1",)))
 
 
 def stop(stage: Stage) -> None:

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.event_loop.cycles.cycle import Cycle
+from redpaxos.event_loop.cycles.cycle import EventLoop
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, StartTimer
 from redpaxos.paxos.hooks import Flushing
@@ -36,7 +36,7 @@ class TimerRole(Flushing):
         return NOTHING
 
 
-class TimerCycle(Cycle):
+class TimerLoop(EventLoop):
     """A cycle whose only role is TimerRole."""
 
     store = "acceptor"
@@ -51,13 +51,13 @@ class TimerCycle(Cycle):
 
 @pytest.fixture
 def stage() -> Stage:
-    """Return a stage with a TimerCycle."""
-    return Stage(TimerCycle)
+    """Return a stage with a TimerLoop."""
+    return Stage(TimerLoop)
 
 
 def expired(stage: Stage) -> list[str]:
     """Return the timers whose expiry the role has seen."""
-    assert isinstance(stage.actor, TimerCycle)
+    assert isinstance(stage.actor, TimerLoop)
     return stage.actor.timer_role.expired
 
 

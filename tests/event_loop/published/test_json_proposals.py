@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from redpaxos.event_loop.cycles.proposer import ProposerCycle
+from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.event_loop.published.queue import JsonQueue
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.wire import Accept, FindLeader, LeaderInfo
@@ -63,7 +63,7 @@ def test_the_leader_proposes_a_burst_in_batches_and_in_order() -> None:
 
 
 def test_each_excess_proposal_is_rejected_by_id_and_counted_and_the_overload_is_logged_once() -> None:
-    stage = Stage(ProposerCycle, settings=Settings(waiting_bytes=100_000))
+    stage = Stage(ProposerLoop, settings=Settings(waiting_bytes=100_000))
     publish(stage, 5000)
     stage.drain()
     report = stage.actor.report()
@@ -76,7 +76,7 @@ def test_each_excess_proposal_is_rejected_by_id_and_counted_and_the_overload_is_
 
 
 def test_a_node_that_does_not_lead_keeps_a_whole_burst() -> None:
-    stage = Stage(ProposerCycle)
+    stage = Stage(ProposerLoop)
     publish(stage, 25_000)
     stage.drain()
     assert (rejected(stage), stage.actor.report()["queued_proposals"]) == ([], 25_000)

@@ -21,7 +21,7 @@ class BitFlips:
     def flip(self, revision):
         """Flip the bit of this revision on a random node, if that node has erased anything."""
         node = self._rng.choice(list(self._nodes.values()))
-        for replica in (each.actor.log_replica for each in node.runner.actors):
+        for replica in (each.loop.log_replica for each in node.runner.loops):
             if replica is not None and (chunks := replica.executor.erasures._chunks):  # noqa: SLF001
                 bits = bytearray(chunks[0].bits)
                 bits[revision // 8] ^= 1 << revision % 8

@@ -155,4 +155,4 @@ class HidingChecker:
 
 def replica_actor(node):
     """Return the running actor that has the replica of this node, or None."""
-    return next((each.actor for each in node.runner.actors if each.actor.log_replica is not None), None)
+    return next((each.loop for each in node.runner.loops if each.loop.log_replica is not None), None)

@@ -7,7 +7,7 @@ TESTS = "tests/actors/"
 MUTANTS = (
     Mutant(
         "an ephemeral store counts as a copy of the log",
-        "Incarnation._start_actor",
+        "Incarnation._start_loop",
         "is_ephemeral(config.name)",
         "False",
         "votes are deleted only when enough lasting disks have the log",
@@ -15,7 +15,7 @@ MUTANTS = (
     ),
     Mutant(
         "an actor's delayed promise counts although its sender was suspected meanwhile",
-        "_DivertingCycle._dispatch_returned",
+        "_DivertingLoop._dispatch_returned",
         "suspicion_count != self._suspicions[source]",
         "False",
         "no response of a stale store counts",
@@ -31,7 +31,7 @@ MUTANTS = (
     ),
     Mutant(
         "a subscription ignores the cluster's id",
-        "actors.feed:Feed._run",
+        "actors.subscriptions:Subscription._run",
         "self._cluster_id",
         "''",
         "a stored revision is used only in its own cluster",

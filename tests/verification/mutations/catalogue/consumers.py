@@ -14,7 +14,7 @@ RETRY = "tests/consumers/test_parking.py::test_a_retried_stream_continues_in_ord
 MUTANTS = (
     Mutant(
         "a consumer commits what it has only fetched",
-        "Membership._commit",
+        "Tenure._commit",
         "feed.position",
         "feed._fetched_end",
         "every entry is handled",
@@ -50,7 +50,7 @@ MUTANTS = (
     ),
     Mutant(
         "a consumer commits past the entries in its backlogs",
-        "Membership._commit",
+        "Tenure._commit",
         "feed.positions_ahead() | self._backlogs.positions()",
         "feed.positions_ahead()",
         "every entry is handled",

@@ -10,7 +10,7 @@ from functools import cache, partial
 from random import Random
 from typing import Any, Protocol
 
-from redpaxos.event_loop.cycles.cycle import Cycle
+from redpaxos.event_loop.cycles.cycle import EventLoop
 from redpaxos.event_loop.wiring import Wiring
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
 from redpaxos.paxos.effects import ACCEPTORS, Effects
@@ -25,7 +25,7 @@ from redpaxos.simulation.world.network import Endpoint, PowerCutError
 
 
 @cache
-def exposing_roles(kind: type[Cycle]) -> type[Cycle]:
+def exposing_roles(kind: type[EventLoop]) -> type[EventLoop]:
     """Return a subclass of this event loop that exposes the log's replica and thrifty quorum roles as attributes."""
 
     def make_role_group(self: Any, group: str) -> RoleGroup:
@@ -42,11 +42,11 @@ def exposing_roles(kind: type[Cycle]) -> type[Cycle]:
     )
 
 
-class SimulatedActor:
+class SimulatedLoop:
     """Wraps an event loop, and tracks how many slots its replica has executed."""
 
-    def __init__(self, kind: type[Cycle], wiring: Wiring) -> None:
-        self.actor: Any = exposing_roles(kind)(wiring)  # type: ignore[arg-type]  # A class is hashable.
+    def __init__(self, kind: type[EventLoop], wiring: Wiring) -> None:
+        self.loop: Any = exposing_roles(kind)(wiring)  # type: ignore[arg-type]  # A class is hashable.
         self.wiring = wiring
         # The replica's `next_slot` when `progress` was last read.
         self._next_slot = -1
@@ -54,7 +54,7 @@ class SimulatedActor:
     @property
     def progress(self) -> Replica | None:
         """Return the log's replica if it has executed slots since this property was last read, and otherwise None."""
-        replica: Replica | None = self.actor.log_replica
+        replica: Replica | None = self.loop.log_replica
         if replica is None or replica.next_slot == self._next_slot:
             return None
         self._next_slot = replica.next_slot
@@ -63,7 +63,7 @@ class SimulatedActor:
     @property
     def lacks_state(self) -> bool:
         """Return whether the event loop's log replica lacks the state of its machines."""
-        return self.actor.log_replica is not None and self.actor.log_replica.is_without_state
+        return self.loop.log_replica is not None and self.loop.log_replica.is_without_state
 
 
 class Entrances:
@@ -78,26 +78,26 @@ class Entrances:
         """Decide at random whether an event loop's thread is busy, so that a frame has to be queued."""
         return self._rng.random() < self._cluster.busy_chance
 
-    def connect(self, endpoint: Endpoint, sender: Wiring, receiver: SimulatedActor) -> None:
+    def connect(self, endpoint: Endpoint, sender: Wiring, receiver: SimulatedLoop) -> None:
         """Connect one event loop of a node directly to the other."""
         sender.hand_over = partial(self._hand_over, endpoint, receiver)
-        if receiver.actor.kind == "acceptor":
+        if receiver.loop.kind == "acceptor":
             sender.vote_inline = partial(self._vote_inline, endpoint, receiver)
 
-    def open(self, simulated_actor: SimulatedActor) -> None:
+    def open(self, simulated_loop: SimulatedLoop) -> None:
         """Enable the fast paths of an event loop that has started, and count how often frames take each path."""
-        actor = simulated_actor.actor
+        loop = simulated_loop.loop
         # These two methods return whether they took the frame, so `bool` counts the successes.
-        if actor.entrance.fast_path is not None:
-            self._count_calls(actor.fast_path, "take", ON_FAST_PATH, bool)
-        if actor.entrance.inline_cycle is not None:
-            self._count_calls(actor.entrance, "inline_cycle", VISIT, bool)
+        if loop.entrance.fast_path is not None:
+            self._count_calls(loop.fast_path, "take", ON_FAST_PATH, bool)
+        if loop.entrance.inline_cycle is not None:
+            self._count_calls(loop.entrance, "inline_cycle", VISIT, bool)
         # A leader sends a single proposal only to its thrifty quorum, and to all acceptors if a member stays silent.
-        if actor.log_partners is not None:
-            self._count_calls(actor.log_partners, "propose", THRIFTY_PROPOSAL, _sends_to_thrifty_quorum)
-            self._count_calls(actor.log_partners, "handle", THRIFTY_TIMEOUT, _sends_to_all)
+        if loop.log_partners is not None:
+            self._count_calls(loop.log_partners, "propose", THRIFTY_PROPOSAL, _sends_to_thrifty_quorum)
+            self._count_calls(loop.log_partners, "handle", THRIFTY_TIMEOUT, _sends_to_all)
         # A real event loop releases this lock while its thread waits for a message. No thread waits here.
-        simulated_actor.wiring.mailbox.running.release()
+        simulated_loop.wiring.mailbox.running.release()
 
     def _count_calls(self, owner: object, method: str, consequence: str, counts: Callable[[Any], bool]) -> None:
         """Wrap a method of `owner`, so that the run's statistics count each call for which `counts(result)` is true."""
@@ -111,16 +111,16 @@ class Entrances:
 
         setattr(owner, method, counted)
 
-    def _hand_over(self, endpoint: Endpoint, receiver: SimulatedActor, channel: str, payload: bytes) -> None:
+    def _hand_over(self, endpoint: Endpoint, receiver: SimulatedLoop, channel: str, payload: bytes) -> None:
         """Pass a frame to the node's other event loop: as an inline call if it is waiting, else into its queue."""
         self._observe(endpoint, channel, payload)
         if self.is_busy():
             receiver.wiring.mailbox.deliver(channel, payload)
         else:
-            receiver.actor.entrance.hand_over(channel, payload)
+            receiver.loop.entrance.hand_over(channel, payload)
 
     def _vote_inline(
-        self, endpoint: Endpoint, receiver: SimulatedActor, channel: str, proposal: Envelope
+        self, endpoint: Endpoint, receiver: SimulatedLoop, channel: str, proposal: Envelope
     ) -> tuple[str, Envelope] | None:
         """Let the node's own acceptor vote inside the leader's fast path. Return the channel and the vote, or None."""
         if self.is_busy():
@@ -128,7 +128,7 @@ class Entrances:
         encode = self._cluster.codec.encode
         # The checkers have to know a proposal before its vote is written.
         self._observe(endpoint, channel, encode(proposal, channel))
-        answer: tuple[str, Envelope] | None = receiver.actor.entrance.vote_inline(channel, proposal)
+        answer: tuple[str, Envelope] | None = receiver.loop.entrance.vote_inline(channel, proposal)
         if answer is None:
             # The acceptor has declined, so remove the trace line. The proposal is handed over next, and the
             # trace shows it then.
@@ -146,7 +146,7 @@ class Entrances:
 
 
 class _RunningNode(Protocol):
-    """The interface of a node that ActorRunner uses."""
+    """The interface of a node that LoopRunner uses."""
 
     name: str
     machine: str
@@ -156,12 +156,12 @@ class _RunningNode(Protocol):
     def crash(self) -> None: ...
 
 
-class ActorRunner:
+class LoopRunner:
     """Replaces the threads of a node: schedules and runs its event loops."""
 
     def __init__(self, node: _RunningNode, cluster: SimulatedCluster, rng: Random, lag_seconds: float) -> None:
         # The event loops of the current incarnation.
-        self.actors: list[SimulatedActor] = []
+        self.loops: list[SimulatedLoop] = []
         # The longest time until an event loop processes a message that has arrived.
         self.lag_seconds = lag_seconds
         # Set while code of an event loop runs. An event loop that is woken then gets its cycle afterwards.
@@ -169,7 +169,7 @@ class ActorRunner:
         self._is_paused = False
         # Called when the node is paused, or its incarnation ends.
         self.on_interrupted: Callable[[], None] = lambda: None
-        self._woken_while_paused: list[SimulatedActor] = []
+        self._woken_while_paused: list[SimulatedLoop] = []
         self._node = node
         self._cluster = cluster
         self._world = cluster.world
@@ -182,35 +182,35 @@ class ActorRunner:
         is_held_up = self._is_paused or self._node.endpoint.busy_until > self._world.now
         return not (is_held_up or self.lag_seconds or self._cluster.round_seconds)
 
-    def start(self, kind: type[Cycle], wiring: Wiring) -> None:
+    def start(self, kind: type[EventLoop], wiring: Wiring) -> None:
         """Start an event loop, connected to the node's other event loop and to the network."""
         endpoint = self._node.endpoint
-        for other in self.actors:
+        for other in self.loops:
             self._entrances.connect(endpoint, wiring, other)
-        simulated_actor = SimulatedActor(kind, wiring)
-        for other in self.actors:
-            self._entrances.connect(endpoint, other.wiring, simulated_actor)
+        simulated_loop = SimulatedLoop(kind, wiring)
+        for other in self.loops:
+            self._entrances.connect(endpoint, other.wiring, simulated_loop)
         # The methods of replicated classes would run on threads of their own. Run them on virtual time instead.
-        node_events = simulated_actor.actor._node_events  # noqa: SLF001
+        node_events = simulated_loop.loop._node_events  # noqa: SLF001
         node_events.class_threads = VirtualJobs(wiring, self._cluster)
-        self.actors.append(simulated_actor)
+        self.loops.append(simulated_loop)
         if self._cluster.offers_frames:
-            endpoint.offer_single_payloads(wiring.mailbox.deliver, partial(self._offer, simulated_actor))
-        simulated_actor.actor.start()
+            endpoint.offer_single_payloads(wiring.mailbox.deliver, partial(self._offer, simulated_loop))
+        simulated_loop.loop.start()
         # For the run's statistics: the replica starts without its machines' state, and needs another node's.
-        self._world.fired["state lacked"] += int(simulated_actor.lacks_state)
-        self._entrances.open(simulated_actor)
-        self.attach(simulated_actor, self._node.incarnation)
+        self._world.fired["state lacked"] += int(simulated_loop.lacks_state)
+        self._entrances.open(simulated_loop)
+        self.attach(simulated_loop, self._node.incarnation)
 
-    def attach(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
+    def attach(self, simulated_loop: SimulatedLoop, incarnation: int) -> None:
         """Attach the event loop's mailbox, so that a cycle runs whenever work is due, including overdue work."""
-        simulated_actor.wiring.mailbox.attach(partial(self._wake, simulated_actor, incarnation))
+        simulated_loop.wiring.mailbox.attach(partial(self._wake, simulated_loop, incarnation))
 
-    def drop_actors(self) -> None:
+    def drop_loops(self) -> None:
         """Drop the event loops of an ended incarnation, and clear its paused state."""
         self._is_paused = False
         self.on_interrupted()
-        self.actors = []
+        self.loops = []
         self._woken_while_paused = []
 
     def pause(self) -> None:
@@ -228,36 +228,36 @@ class ActorRunner:
             self._woken_while_paused = []
             # The first event loop may lose power. Then the incarnation is over, and the others must not run.
             incarnation = self._node.incarnation
-            for simulated_actor in waiting:
-                self._process(simulated_actor, incarnation)
+            for simulated_loop in waiting:
+                self._process(simulated_loop, incarnation)
 
     def reports(self) -> list[dict[str, Any]]:
         """Return each event loop's status report as a client would decode it. A paused node does not respond."""
         reports: list[dict[str, Any]] = []
 
-        def ask(simulated_actor: SimulatedActor) -> None:
-            reports.append(json.loads(json.dumps(simulated_actor.actor.report())))
+        def ask(simulated_loop: SimulatedLoop) -> None:
+            reports.append(json.loads(json.dumps(simulated_loop.loop.report())))
 
-        for simulated_actor in self.actors:
+        for simulated_loop in self.loops:
             # A report may sync the log, so the previous event loop's report may have crashed the node.
-            if not self._is_paused and simulated_actor in self.actors:
-                self._run(simulated_actor, partial(ask, simulated_actor))
+            if not self._is_paused and simulated_loop in self.loops:
+                self._run(simulated_loop, partial(ask, simulated_loop))
         return reports
 
-    def _offer(self, simulated_actor: SimulatedActor, channel: str, payload: bytes) -> None:
+    def _offer(self, simulated_loop: SimulatedLoop, channel: str, payload: bytes) -> None:
         """Offer a payload to the fast path if the event loop could read it immediately. Otherwise queue it."""
-        mailbox = simulated_actor.wiring.mailbox
+        mailbox = simulated_loop.wiring.mailbox
         if not self.is_responsive or self._entrances.is_busy():
             mailbox.deliver(channel, payload)
         else:
-            self._run(simulated_actor, partial(simulated_actor.actor.entrance.offer, channel, payload))
+            self._run(simulated_loop, partial(simulated_loop.loop.entrance.offer, channel, payload))
 
-    def _wake(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
+    def _wake(self, simulated_loop: SimulatedLoop, incarnation: int) -> None:
         """Run a cycle for a new message.
 
         Defer the iteration if the node is slow or its disk is busy.
         """
-        process = partial(self._process, simulated_actor, incarnation)
+        process = partial(self._process, simulated_loop, incarnation)
         now = self._world.now
         round_seconds = self._cluster.round_seconds
         is_delayed = self.lag_seconds or self._node.endpoint.busy_until > now
@@ -273,28 +273,28 @@ class ActorRunner:
         else:
             process()
 
-    def _process(self, simulated_actor: SimulatedActor, incarnation: int) -> None:
+    def _process(self, simulated_loop: SimulatedLoop, incarnation: int) -> None:
         """Run one cycle of an event loop, or defer the cycle while the node is paused."""
         # The node may have stopped or crashed since this cycle was scheduled, and then the event loop is gone.
         if incarnation != self._node.incarnation:
             return
         if self._is_paused:
-            self._woken_while_paused.append(simulated_actor)
+            self._woken_while_paused.append(simulated_loop)
             return
-        self._run(simulated_actor, simulated_actor.actor.run)
+        self._run(simulated_loop, simulated_loop.loop.run)
 
-    def _run(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
+    def _run(self, simulated_loop: SimulatedLoop, step: Callable[[], None]) -> None:
         """Run a cycle or a fast path of the event loop, including any inline calls to the other event loop."""
         self.is_running = True
         try:
-            self._run_supervised(simulated_actor, step)
+            self._run_supervised(simulated_loop, step)
         except PowerCutError:
             # The power may also fail while the event loop sends its last messages.
             self._node.crash()
         finally:
             self.is_running = False
 
-    def _run_supervised(self, simulated_actor: SimulatedActor, step: Callable[[], None]) -> None:
+    def _run_supervised(self, simulated_loop: SimulatedLoop, step: Callable[[], None]) -> None:
         """Run a step of an event loop, and fail the event loop if the step raises.
 
         After a successful step, notify the checkers if the event loop's replica has executed slots.
@@ -303,9 +303,9 @@ class ActorRunner:
             step()
         except Exception as error:
             # Pykka does the same.
-            simulated_actor.actor.fail(error)
+            simulated_loop.loop.fail(error)
         else:
-            if (replica := simulated_actor.progress) is not None:
+            if (replica := simulated_loop.progress) is not None:
                 self._cluster.on_replica_progress(self._node.name, replica)
 
 

@@ -16,10 +16,10 @@ from redpaxos.support.threads import start_thread
 
 _log = logging.getLogger("redpaxos")
 
-# After this many values or bytes, a feed waits until its receiver has handled them.
+# After this many values or bytes, a subscription waits until its receiver has handled them.
 WINDOW_COUNT = 100
 _WINDOW_BYTES = 1024 * 1024
-# How often a waiting feed checks whether either actor has stopped.
+# How often a waiting subscription checks whether either actor has stopped.
 _CHECK_SECONDS = 0.05
 # A learner that stops within this time of its receiver, as in stop_all(), does not warn.
 _STOP_ALL_SECONDS = 0.5
@@ -27,7 +27,7 @@ _STOP_ALL_SECONDS = 0.5
 OnError = Callable[[Exception], object]
 
 
-class Feed:
+class Subscription:
     """One subscription. Its threads pass decisions to the receiver, and unread ones stay in the learner's store."""
 
     def __init__(
@@ -38,9 +38,9 @@ class Feed:
         *,
         from_revision: int | None,
         cluster_id: str,
-        report: Callable[["Feed", Exception], None],
+        report: Callable[["Subscription", Exception], None],
     ) -> None:
-        """The feed ends when `closing` is set, and calls `report` once if it cannot continue without a gap."""
+        """The subscription ends when `closing` is set, and calls `report` once if it cannot continue without a gap."""
         self.receiver = receiver
         self.has_sent_entry = False
         self.threads: list[threading.Thread] = []
@@ -59,7 +59,7 @@ class Feed:
         self.threads.append(start_thread("redpaxos-feed", self._watch_receiver))
 
     def is_active(self) -> bool:
-        """Return whether both actors are running, and the feed has had no error."""
+        """Return whether both actors are running, and the subscription has had no error."""
         return self.receiver.is_alive() and not self._closing.is_set() and not self._errors
 
     def _run(self, task: Callable[[], None]) -> None:
@@ -102,7 +102,7 @@ class Feed:
             self.receiver.tell(decision)
 
     def _watch_receiver(self) -> None:
-        """End the feed with its receiver, which the thread of an idle log cannot notice."""
+        """End the subscription with its receiver, which the thread of an idle log cannot notice."""
         while self.is_active():
             self._closing.wait(_CHECK_SECONDS)
         self._entries.stop()
@@ -115,7 +115,7 @@ class Feed:
             self._runtime.warn_if_beyond_end(self._from_revision, self.is_active)
 
 
-class Feeds:
+class Subscriptions:
     """The subscriptions of one learner. This class decides what an error in one of them means for the learner."""
 
     def __init__(self, runtime: Runtime, closing: threading.Event, fail_learner: OnError) -> None:
@@ -123,37 +123,41 @@ class Feeds:
         self._closing = closing
         self._fail_learner = fail_learner
         self._adding = threading.Lock()
-        self._feeds: list[Feed] = []
+        self._subscriptions: list[Subscription] = []
 
     def add(
         self, receiver: pykka.ActorRef[Any], from_revision: int | None, cluster_id: str, on_error: OnError | None
     ) -> None:
-        """Start a feed, and forget those that have ended."""
+        """Start a subscription, and forget those that have ended."""
         report = partial(self._report, on_error)
-        feed = Feed(
+        subscription = Subscription(
             self._runtime, self._closing, receiver, from_revision=from_revision, cluster_id=cluster_id, report=report
         )
         with self._adding:
-            running = [each for each in self._feeds if any(thread.is_alive() for thread in each.threads)]
-            self._feeds = [*running, feed]
-            feed.start()
+            running = [each for each in self._subscriptions if any(thread.is_alive() for thread in each.threads)]
+            self._subscriptions = [*running, subscription]
+            subscription.start()
 
     def join(self) -> None:
-        """Wait for the feeds' threads, which end once the runtime is closed. The caller may be one of them."""
-        for thread in {thread for feed in self._feeds for thread in feed.threads} - {threading.current_thread()}:
+        """Wait for the subscriptions' threads, which end once the runtime is closed. The caller may be one of them."""
+        for thread in {thread for subscription in self._subscriptions for thread in subscription.threads} - {
+            threading.current_thread()
+        }:
             thread.join()
 
-    def _report(self, on_error: OnError | None, feed: Feed, error: Exception) -> None:
+    def _report(self, on_error: OnError | None, subscription: Subscription, error: Exception) -> None:
         if self._closing.is_set() or self._runtime.explain_failure():
             return  # The learner's own end has caused the error.
-        if not feed.receiver.is_alive():
-            return  # The feed logs that.
+        if not subscription.receiver.is_alive():
+            return  # The subscription logs that.
         # The learner fails for a slow receiver, or if it would be left with no receiver at all.
-        concerns_learner = feed.has_sent_entry or not any(each.is_active() for each in self._feeds)
+        concerns_learner = subscription.has_sent_entry or not any(each.is_active() for each in self._subscriptions)
         if on_error is None and isinstance(error, TrimmedError) and concerns_learner:
             self._fail_learner(error)
             return
         line = "learner %s has ended the subscription of %s after %s: %s"
-        _log.error(line, self._runtime.name, feed.receiver, type(error).__name__, error, extra={"event": "feed_ended"})
+        _log.error(
+            line, self._runtime.name, subscription.receiver, type(error).__name__, error, extra={"event": "feed_ended"}
+        )
         if on_error is not None:
             on_error(error)

@@ -46,7 +46,7 @@ _LONG_CALL_SECONDS = 1.0
 _RECORD_BYTES_PER_SECOND = 4096
 
 
-class Membership:
+class Tenure:
     """One claim's work. An exception may interrupt any method, and leave() is still correct afterwards."""
 
     def __init__(self, job: Job, claim: Holding, abandoned: AbandonedCalls, streak: Streak) -> None:
