@@ -68,7 +68,7 @@ class Minimizer:
         self.best = failing
         self.run_count = 0
         self._invariant = failing.violation.invariant
-        self._actors = actors
+        self._loop_classes = actors
         self._machines = machines
         self._limit = run_count
         self._tried: set[Plan] = set()
@@ -147,7 +147,7 @@ class Minimizer:
         self._tried.add(plan)
         # `has_witnesses` asserts that members have received enough to detect stale stores. With fewer messages or
         # requests, that may no longer hold.
-        result = run(plan=replace(plan, has_witnesses=False), actors=self._actors, machines=self._machines)
+        result = run(plan=replace(plan, has_witnesses=False), actors=self._loop_classes, machines=self._machines)
         return result if result.violation is not None and result.violation.invariant == self._invariant else None
 
     def _drop_recovery(self) -> None:

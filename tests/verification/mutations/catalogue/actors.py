@@ -35,6 +35,6 @@ MUTANTS = (
         "self._cluster_id",
         "''",
         "a stored revision is used only in its own cluster",
-        TESTS + "test_feed.py::test_a_subscriber_gets_values_only_from_the_cluster_with_its_id",
+        TESTS + "test_subscriptions.py::test_a_subscriber_gets_values_only_from_the_cluster_with_its_id",
     ),
 )
