@@ -48,6 +48,6 @@ class MonitorServer(ProbeServer):
         except LoopRebuildingError as error:
             return verdict("" if path == "/live" else str(error))
         except TimeoutError:
-            return verdict("an actor does not respond: its disk may be stalled")
+            return verdict("an event loop does not respond: its disk may be stalled")
         except RedpaxosError as error:
             return verdict(str(error))
