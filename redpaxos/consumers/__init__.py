@@ -11,7 +11,7 @@ actor_worker  runs a worker for actors on a thread of its own
 hand_off      passes calls to actors, without a thread switch for each
 receivers     waits for an actor's start, and checks that it can handle entries
 worker        one run: joins, outlasts outages, joins again, and leaves
-tenure        a worker's time with one claim: decides when to call, fetch and commit
+membership    a *tenure*, which is a worker's time with one claim: decides when to call, fetch and commit
 scheduler     starts calls within the limits, and applies their outcomes
 calls         one call, which any thread or task may make
 feed          reads the entries of a worker's share

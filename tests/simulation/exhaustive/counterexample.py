@@ -19,7 +19,7 @@ class Happened(Struct, frozen=True):
 def draw_counterexample(actors: Sequence[str], happened: Sequence[Happened], ending: str) -> str:
     """Return the diagram with the proposers on the left, and the violation at the end."""
     ordered = sorted(actors, key=lambda name: (not name.startswith("p"), name))
-    return draw(ordered, [*(_row(one.loop, one.event) for one in happened), Remark(ending)])
+    return draw(ordered, [*(_row(one.actor, one.event) for one in happened), Remark(ending)])
 
 
 def _row(actor: str, event: Event) -> Row:
