@@ -52,22 +52,22 @@ def attempts(url):
     return decoded + literal
 
 
-async def connect(url, warnings):
-    """Try each server, and return a client. Given the whole list, nats-py would give up at a frozen one."""
+async def connect(url, transport):
+    """Try each server, with a new `transport.client`. Given the whole list, nats-py would give up at a frozen one."""
     options = {"allow_reconnect": False, "max_reconnect_attempts": 1, "reconnect_time_wait": 0}
     # Without flush_timeout, a publish waits forever if the broker dies while the buffer is full.
-    options |= {"flush_timeout": 2, "error_cb": warnings.note_error}
+    options |= {"flush_timeout": 2, "error_cb": transport.note_error}
     errors = []
     for address, own_options in attempts(url):
         client = nats.NATS()
-        warnings.client = client
-        warnings.error = None
+        transport.client = client
+        transport.error = None
         try:
             await client.connect(address, **own_options, **options)
         except Exception as error:
-            errors.append(warnings.error or error)
+            errors.append(transport.error or error)
         else:
-            return client
+            return
         with suppress(Exception):
             await client.close()
     # A rejected login or certificate explains more than a server that is down.

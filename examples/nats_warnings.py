@@ -21,7 +21,7 @@ def unexpired(deadlines):
 
 
 class Warnings:
-    """The errors of one connection."""
+    """The part of the transport that handles the errors of its client."""
 
     def __init__(self):
         self.client = None

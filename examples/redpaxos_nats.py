@@ -16,13 +16,13 @@ SWAP = str.maketrans(":.*>", ".:>*")
 BACKLOG_BYTES = 64 * 1024 * 1024
 
 
-class Transport:
+class Transport(Warnings):
     """One connection, with an event loop on its own thread. redpaxos opens another instance after an outage."""
 
     def __init__(self, url):
+        super().__init__()
         self.outgoing = asyncio.Queue()
         self.queued_bytes = self.sent_bytes = 0  # Two totals, so that each has only one writer.
-        self.warnings = Warnings()
         connected = Future()
         self.thread = threading.Thread(target=lambda: asyncio.run(self._run(url, connected)), daemon=True)
         self.thread.start()
@@ -46,7 +46,7 @@ class Transport:
 
     @property
     def denied_by_broker(self):
-        return [subject.translate(SWAP) for subject in self.warnings.denied_subjects()]
+        return [subject.translate(SWAP) for subject in self.denied_subjects()]
 
     def _require_connection(self):
         if self.client.is_closed:
@@ -54,7 +54,7 @@ class Transport:
 
     async def _run(self, url, connected):
         try:
-            self.client = await connect(url, self.warnings)
+            await connect(url, self)
         except Exception as error:
             connected.set_exception(error)
             return
@@ -71,7 +71,7 @@ class Transport:
             deliver(message.subject.translate(SWAP), message.data)
 
         try:
-            self.warnings.subscriptions[receive] = await self.client.subscribe(channel.translate(SWAP), cb=receive)
+            self.subscriptions[receive] = await self.client.subscribe(channel.translate(SWAP), cb=receive)
             await self.client.flush()
             await self.client.flush()  # The first PING may overtake the subscription in nats-py's buffer.
         finally:
