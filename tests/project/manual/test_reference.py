@@ -6,6 +6,7 @@ import re
 from docs.drawing.reference import with_current_tables
 from redpaxos import errors
 from redpaxos.cli import cli
+from redpaxos.cli.actor_process import monitoring as worker_monitoring
 from redpaxos.cli.exit_codes import ExitCode, exit_code_of
 from redpaxos.config.options import ConfigFile, read_config
 from redpaxos.gateway.serving import monitoring
@@ -71,8 +72,10 @@ def test_every_command_is_listed():
 
 def test_every_metric_is_listed():
     listed = [quoted(name)[0] for name, _, _ in table("docs/reference.md", "| metric")]
-    assert listed == [*metrics.METRICS, *monitoring.METRICS]
-    assert {metrics.PREFIX, monitoring.PREFIX} <= set(quoted(section("docs/reference.md", "Metrics")))
+    assert listed == [*metrics.METRICS, *worker_monitoring.METRICS, *monitoring.METRICS]
+    assert {metrics.PREFIX, worker_monitoring.PREFIX, monitoring.PREFIX} <= set(
+        quoted(section("docs/reference.md", "Metrics"))
+    )
 
 
 def test_the_lines_of_commands_and_metrics_are_those_of_the_code():
