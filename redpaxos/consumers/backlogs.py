@@ -133,6 +133,10 @@ class Backlogs:
         self._failed.add(entry.revision)
         heappush(self._paused, (until, entry.stream))
 
+    def end_pause(self, stream: str) -> None:
+        """Have the next wake() end a stream's pause."""
+        self._paused = sorted((0.0 if name == stream else until, name) for until, name in self._paused)
+
     def wake(self, now: float) -> None:
         """End the pauses that are over."""
         while self.wake_time <= now:

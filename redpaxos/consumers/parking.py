@@ -97,6 +97,8 @@ class Parking:
             stream = each.entry.stream
             # After a success the outage may be over, so a refused entry gets another attempt first.
             may_recover = stream in self.refused and stream not in self._streak.failed and not each.is_abandoned
+            if may_recover and self.is_blocked and self._has_room(room, stream):
+                self._backlogs.end_pause(stream)
             if may_recover or not shares.waits_at(record, self._token, each.entry):
                 self._release(each)
             elif self._has_room(room, stream) and (stream in self.held or self._extend_streak(each)):
