@@ -154,6 +154,7 @@ def test_no_order_is_lost_and_a_deploy_repeats_none(shop, outbox, monkeypatch, k
     # A kill during a call counts as an attempt, so the attempts may be few only now.
     eventually(lambda: shop.mail.status().next_revision > len(expected))
     monkeypatch.setenv("MAIL_ATTEMPTS", "2")
+    shop.await_workers()  # A process that is still importing has no handler for SIGTERM.
     for name in ("m0", "m1"):
         assert shop.cluster.terminate(name) == 0
         shop.start(name)
