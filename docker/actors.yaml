@@ -18,6 +18,23 @@ x-actor: &actor
     REDPAXOS_CLUSTER_ID: ""
     REDPAXOS_HTTP: 0.0.0.0:9400
 
+x-own-image: &own-image
+  image: shop
+  pull_policy: never
+  cap_drop: [ALL]
+  security_opt: ["no-new-privileges:true"]
+  restart: unless-stopped
+  logging:
+    driver: json-file
+    options: {max-size: 10m, max-file: "3"}
+  # Without this, `up --wait` reports success for a build that cannot start.
+  healthcheck:
+    test: [CMD, bash, -c, 'exec 3<>/dev/tcp/127.0.0.1/9400 && printf "GET /ready HTTP/1.0\r\n\r\n" >&3 && grep " 200 " <&3']
+    interval: 5s
+    timeout: 5s
+    start_period: 60s
+    retries: 3
+
 services:
   redis:
     extends: {file: roles.yaml, service: redis}
@@ -54,11 +71,10 @@ services:
     extends: {file: roles.yaml, service: l1}
     command: [actor, run, learner, l1]
 
-  # Your own actor. It starts only if you name it. It is a client of the cluster, so it needs no volume.
-  shop:
-    profiles: [shop]
-    image: shop
-    pull_policy: never
+  # Your own actor, as a worker. It starts only if you name it. It is a client of the cluster, so it needs no volume.
+  kitchen:
+    <<: *own-image
+    profiles: [kitchen]
     command:
       - consumer
       - run
@@ -74,21 +90,20 @@ services:
       REDPAXOS_REDIS: redis://redis:6379
     read_only: true
     tmpfs: [/tmp]
-    cap_drop: [ALL]
-    security_opt: ["no-new-privileges:true"]
-    restart: unless-stopped
     # Keep this at least five seconds above --stop-timeout, or a deploy repeats entries.
     stop_grace_period: 40s
-    logging:
-      driver: json-file
-      options: {max-size: 10m, max-file: "3"}
-    # Without this, `up --wait` reports success for a build that cannot start.
-    healthcheck:
-      test: [CMD, bash, -c, 'exec 3<>/dev/tcp/127.0.0.1/9400 && printf "GET /ready HTTP/1.0\r\n\r\n" >&3 && grep " 200 " <&3']
-      interval: 5s
-      timeout: 5s
-      start_period: 60s
-      retries: 3
+
+  # Your own subclass of Learner. It starts only if you name it, and its files are in the container's own layer.
+  # Each start copies the whole log, so a large log needs a longer start_period in the health check.
+  shop:
+    <<: *own-image
+    profiles: [shop]
+    command: [actor, run, "shop:Orders", shop, --ephemeral]
+    environment:
+      <<: *environment
+      REDPAXOS_MEMBERS: a1,a2,a3
+      REDPAXOS_REDIS: redis://redis:6379
+    stop_grace_period: 15s
 
 # `extends` does not bring along the volumes and secrets that a service names.
 volumes:

@@ -67,6 +67,15 @@ class Kitchen(pykka.ThreadingActor):
     def on_stop(self):
         records.rpush("stopped", {version})
 """
+SUBCLASS = """
+from redpaxos.actors import Decided, Learner
+
+class Orders(Learner):
+    def on_receive(self, message):
+        if isinstance(message, Decided):
+            print("Orders received", message.value)
+        return super().on_receive(message)
+"""
 
 
 def expect(what, found, expected):
@@ -122,7 +131,7 @@ class Project:
             if isinstance(error, Exception):
                 say(self.compose("ps --all") + self.compose("logs --tail 30 2>&1"))
         finally:
-            self.compose("--profile shop down --volumes --remove-orphans --timeout 0")
+            self.compose("--profile kitchen --profile shop down --volumes --remove-orphans --timeout 0")
 
     def compose(self, arguments):
         return self.sandbox.run(f"docker compose -f {self.file} {arguments}")
@@ -185,16 +194,21 @@ def write_requirements(folder):
     (folder / "requirements.txt").write_text(f"--no-index\n./{name}\n")
 
 
-def deploy(sandbox, project, source):
-    """Build the manual's image with this shop.py, and keep publishing orders while the manual's command deploys it."""
+def build(sandbox, source):
+    """Build the manual's image with this shop.py."""
     folder = sandbox.directory / "shop"
     folder.mkdir(exist_ok=True)
     (folder / "shop.py").write_text(source)
     write_requirements(folder)
     (folder / "Dockerfile").write_text(sandbox.printed("FROM redpaxos"))
     sandbox.run(f"docker build -t {sandbox.name}-shop shop")
+
+
+def deploy(sandbox, project, source):
+    """Keep publishing orders while the manual's command deploys this shop.py."""
+    build(sandbox, source)
     with ThreadPoolExecutor() as pool:
-        command = pool.submit(sandbox.run, sandbox.printed("up --wait shop"))
+        command = pool.submit(sandbox.run, sandbox.printed("up --wait kitchen"))
         while not command.done():
             project.publish(f"order-{len(project.values)}")
         command.result()
@@ -213,22 +227,30 @@ def check_worker(sandbox, project):
 
     with step("start a worker with a dependency, and without a volume"):
         check_version(1)
-        project.check_hardening("shop")
-        expect("the mounts", project.docker("inspect --format '{{len .Mounts}}'", "shop").strip(), "0")
+        project.check_hardening("kitchen")
+        expect("the mounts", project.docker("inspect --format '{{len .Mounts}}'", "kitchen").strip(), "0")
     with step("deploy a new version, which handles each remaining order once"):
         check_version(2)
     with step("deploy a version that cannot start, and then its fix"):
         try:
             deploy(sandbox, project, "import a_missing_module")
         except CheckError as error:
-            if "up --wait shop` exited" not in str(error):
+            if "up --wait kitchen` exited" not in str(error):
                 raise
         else:
             raise CheckError("the deploy of a version that cannot start has reported success")
         check_version(3)
     with step("stop the worker within its grace period"):
-        project.check_stop("shop")
+        project.check_stop("kitchen")
         expect("the versions whose four actors ran on_stop", records("stopped"), sorted(["1", "2", "3"] * 4))
+
+
+def check_subclass(sandbox, project):
+    with step("start a subclass without a volume"):
+        build(sandbox, SHOP.format(version=4) + SUBCLASS)
+        project.compose("up --wait shop")
+        project.publish("for-orders")
+        wait_for("its Decided", lambda: "Orders received ['for-orders']" in project.docker("logs", "shop"))
 
 
 def check_actors(sandbox, project):
@@ -255,13 +277,14 @@ def check_actors(sandbox, project):
         sandbox.run("echo P1_NAME=p3 >> docker/.env && make actors")
         project.publish("after-restart")
     check_worker(sandbox, project)
+    check_subclass(sandbox, project)
     with step("read everything back"):
         project.check_logs("p3", "p2", "l1")
     with step("kill the other proposer, and publish through the renamed one"):
         project.docker("kill", "p2")
         project.publish("through-p3")
-    with step("make down, while the worker runs"):
-        project.compose("up --wait shop")
+    with step("make down, while the worker and the subclass run"):
+        project.compose("up --wait kitchen")
         sandbox.run("make down")
         expect("the remaining containers", sandbox.run(f"docker ps --all --quiet --filter name={project.name}"), "")
 

@@ -21,10 +21,19 @@ ROLES = {name: service for name, service in COMPOSE["services"].items() if name 
 SECONDS = 120
 SHOP = """
 import pathlib, pykka
+from redpaxos.actors import Learner
 
 class Kitchen(pykka.ThreadingActor):
     def on_receive(self, entry):
         pathlib.Path(entry.value).touch()
+
+class Auditor(pykka.ThreadingActor):
+    def on_receive(self, entry):
+        pathlib.Path(f"audited-{entry.value}").touch()
+
+class Orders(Learner):
+    def on_start(self):
+        self.consume("audit", Auditor.start())
 """
 
 
@@ -49,16 +58,25 @@ def test_each_actor_extends_the_service_with_its_name_and_role():
         assert ("--waits" in command) == (role == "acceptor")
 
 
-def test_the_users_service_has_the_plain_learners_health_check_and_limits_but_no_volume():
+def test_the_users_subclass_has_the_plain_learners_health_check_and_limits_but_no_volume():
     services = yaml.safe_load((DOCKER / "actors.yaml").read_text())["services"]
     shop, learner = services["shop"], extended(services["l1"])
     differences = {key for key in learner if shop.get(key) != learner[key]}
+    assert differences == {"extends", "image", "command", "depends_on", "ports", "volumes", "read_only", "tmpfs"}
+    assert "volumes" not in shop
+    assert shop["command"] == ["actor", "run", "shop:Orders", "shop", "--ephemeral"]
+
+
+def test_the_users_worker_has_the_plain_learners_health_check_and_limits_but_no_volume():
+    services = yaml.safe_load((DOCKER / "actors.yaml").read_text())["services"]
+    worker, learner = services["kitchen"], extended(services["l1"])
+    differences = {key for key in learner if worker.get(key) != learner[key]}
     own = {"image", "command", "environment", "stop_grace_period"}
     assert differences == {"extends", "depends_on", "ports", "volumes", *own}
-    assert "volumes" not in shop
-    assert shop["environment"] | {"REDPAXOS_MEMBERS": "a1,a2,a3"} == learner["environment"]
-    options = dict(word.split("=") for word in shop["command"][3:])
-    grace_seconds = int(shop["stop_grace_period"].removesuffix("s"))
+    assert "volumes" not in worker
+    assert worker["environment"] | {"REDPAXOS_MEMBERS": "a1,a2,a3"} == learner["environment"]
+    options = dict(word.split("=") for word in worker["command"][3:])
+    grace_seconds = int(worker["stop_grace_period"].removesuffix("s"))
     assert int(options["--time-limit"]) <= int(options["--stop-timeout"]) <= grace_seconds - 5
 
 
@@ -88,7 +106,7 @@ def test_the_image_and_the_server_are_those_of_the_main_compose_file():
 @pytest.mark.processes
 @pytest.mark.parametrize("cluster", ["roles", "actors"])
 def test_the_roles_become_healthy_choose_a_published_value_and_survive_kills(redis_server, tmp_path, cluster):
-    """It starts six interpreters, twice. Beside the actors, the user's service handles each value."""
+    """It starts six interpreters, twice. Beside the actors, the user's two services handle each value."""
     (tmp_path / "shop.py").write_text(SHOP)
     # Each variable takes its default.
     text = re.sub(r"\$\{\w+:-(.*?)\}", r"\1", (DOCKER / f"{cluster}.yaml").read_text())
@@ -136,11 +154,11 @@ def test_the_roles_become_healthy_choose_a_published_value_and_survive_kills(red
         processes["a1"].kill()
         assert client.propose("red").revision == 2
         if cluster == "actors":
-            wait_until(
-                lambda: (tmp_path / "blue").exists() and (tmp_path / "red").exists(), "both are handled", SECONDS
-            )
-            processes["shop"].terminate()
-            assert processes["shop"].wait(SECONDS) == 0
+            files = [tmp_path / name for name in ("blue", "red", "audited-blue", "audited-red")]
+            wait_until(lambda: all(map(Path.exists, files)), "both values are handled", SECONDS)
+            for name in ("kitchen", "shop"):
+                processes[name].terminate()
+                assert processes[name].wait(SECONDS) == 0
     with ExitStack() as stack:
         up(stack)
         wait_until(lambda: learner_shows("red"), "the learner has the value after a restart", SECONDS)
