@@ -1,4 +1,5 @@
 # Example alert rules. They expect one job, "redpaxos", whose targets are the --http addresses of a cluster's nodes.
+# Scrape the workers of `consumer run --handler` in another job.
 groups:
   - name: redpaxos
     rules:
@@ -112,9 +113,9 @@ groups:
         expr: max by (job) (redpaxos_warning{kind="consumer_blocked"}) == 1
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "A worker has stopped, because it cannot park more streams. See `redpaxos consumer ls`, then run `consumer retry NAME` or `consumer skip NAME --all`."}
+        annotations: {summary: "A worker handles no new entries, because it cannot park more streams. See `redpaxos consumer ls`, then run `consumer retry NAME` or `consumer skip NAME --all`."}
       - alert: RedpaxosWorkerStuck
-        expr: redpaxos_warning{kind="worker_stuck"} == 1
+        expr: redpaxos_worker_stuck == 1 or redpaxos_warning{kind="worker_stuck"} == 1
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "A worker of {{ $labels.instance }} is stuck, and its log says where. Restart it, and run `redpaxos consumer retry NAME`."}

@@ -104,6 +104,14 @@ def test_one_alert_fires_for_a_worker_that_has_stopped(tmp_path, kind, alert):
     check_alerts(tmp_path, series, 'alertname=~".*(Consumer|Worker|Warning).*"', [alert])
 
 
+@pytest.mark.needs("promtool")
+@pytest.mark.parametrize(("value", "alerts"), [(1, ["WorkerStuck"]), (0, [])])
+@pytest.mark.slow
+def test_an_alert_fires_for_a_stuck_worker_that_is_not_in_a_node(tmp_path, value, alerts):
+    series = [{"series": 'redpaxos_worker_stuck{job="shop",instance="w1",consumer="kitchen"}', "values": f"{value}x15"}]
+    check_alerts(tmp_path, series, 'job="shop"', alerts)
+
+
 def check_alerts(tmp_path, series, selector, alerts):
     query = f'count by (alertname) (ALERTS{{alertstate="firing",{selector}}})'
     firing = [{"labels": f'{{alertname="Redpaxos{alert}"}}', "value": 1} for alert in alerts]

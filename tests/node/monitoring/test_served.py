@@ -87,6 +87,7 @@ def test_the_manual_has_each_metric_and_event_and_alerts_and_dashboard_use_only_
         assert set(re.findall(r"redpaxos_(\w+)", (ROOT / "docs/deploy" / file).read_text())) <= names | {
             "sync_seconds_bucket",
             "request_seconds_bucket",
+            "worker_stuck",  # A metric of `consumer run --handler`.
         }
 
 
