@@ -2,8 +2,8 @@
 
 The systems differ in what they do for an order:
 
-- redpaxos runs as six actor processes and a worker with the tutorial's options. It syncs the order on two of three
-  disks, deduplicates it by its id, and passes it to a Pykka actor. Each order has a stream of its own.
+- redpaxos runs as six actor processes and the tutorial's worker, but with one Pykka actor. It syncs the order on two of
+  three disks, deduplicates it by its id, and passes it to that actor. Each order has a stream of its own.
 - Redis Streams and Dramatiq use one Redis with `appendfsync always`, so they have no failover and check no ids.
 - JetStream has three replicas and checks ids, but does not sync each write.
 
