@@ -30,7 +30,8 @@ class ActorWorker:
     """A worker that waits indefinitely for its receivers to start, and for its cluster. Any thread may use it.
 
     `fail` gets the error that ends the worker, unless the worker or a receiver was stopped. `on_ready` runs on the
-    worker's thread once it has joined, before its first call.
+    worker's thread once it has joined, before its first call. With `creates_after_start`, receivers that fail to start
+    leave no new consumer behind.
     """
 
     def __init__(
@@ -42,6 +43,7 @@ class ActorWorker:
         *,
         on_call: OnCall | None = None,
         on_ready: Callable[[], object] = lambda: None,
+        creates_after_start: bool = False,
     ) -> None:
         self.consumer = consumer
         self._receivers = [Receiver(each) for each in receivers]
@@ -49,6 +51,7 @@ class ActorWorker:
         self._fail = fail
         self._on_call = on_call
         self._on_ready = on_ready
+        self._creates_after_start = creates_after_start
         self._stopping = threading.Event()
         self._worker: Worker | None = None
         self.thread = start_thread("redpaxos-worker", self._run)
@@ -100,6 +103,7 @@ class ActorWorker:
             # run() would log each attempt.
             self._worker = self.consumer._worker(self._options, receivers=self._receivers)  # noqa: SLF001
             self._worker.on_joined = self._on_ready
+            self._worker.creates_after_start = self._creates_after_start
             try:
                 drive_with(self._worker, HandOff(self._worker, self._on_call))
             except (NotDoneError, OutcomeUnknownError) as error:

@@ -30,7 +30,6 @@ class Receiver:
     def __init__(self, actor: pykka.ActorRef[Any]) -> None:
         self.actor = actor
         self.actor_class: type = getattr(actor, "actor_class", object)
-        self.has_started = False
         self.thread_id = 0
         self.last_call: Call | None = None
         # A mock has no inbox.
@@ -38,6 +37,14 @@ class Receiver:
         # Whether the actor's own thread may queue its entries. A custom ask() must run, and a custom inbox may block.
         has_plain_inbox = type(self._inbox) is queue.Queue and not self._inbox.maxsize
         self.is_plain = has_plain_inbox and _module_of(actor.ask).startswith("pykka.")
+        self._answer: _Answer | None = None
+        self._is_checked = self._inbox is None
+
+    @property
+    def has_started(self) -> bool:
+        """Whether on_start() is known to have returned."""
+        has_answered = self._answer is not None and self._answer.done()
+        return self._is_checked or (has_answered and self.actor.is_alive())
 
     @property
     def is_idle(self) -> bool:
@@ -45,33 +52,40 @@ class Receiver:
         call = self.last_call
         return call is None or call.has_ended or call.is_withdrawn
 
+    def watch_start(self) -> None:
+        """Queue a lookup, whose answer shows that on_start() has returned; idempotent."""
+        if self._inbox is not None and self._answer is None:
+            self._answer = _Answer()
+            self._inbox.put(_Envelope(LOOKUP, self._answer))
+
     def await_start(self, client: ClientThread, consumer: str) -> None:
-        """Wait until on_start() has returned, or the client is closed.
+        """After watch_start(), wait until on_start() has returned, or the client is closed.
 
         Raises ActorDeadError if the actor stops first, and UnusableHandlerError if it would drop its entries.
         """
-        if self._inbox is not None and not self.has_started:
-            answer = _Answer()
-            self._inbox.put(_Envelope(LOOKUP, answer))
-            warn_at = monotonic() + _START_SECONDS
-            while self.actor.is_alive() and not wait_for(answer, CHECK_SECONDS):
-                client.pause(0)  # This raises once the client is closed.
-                if monotonic() >= warn_at:
-                    log.warning("consumer %s: a worker cannot join until %s has started", consumer, self.actor)
-                    warn_at = math.inf
-            if not self.actor.is_alive():
-                raise pykka.ActorDeadError(f"{self.actor} stopped before handling an entry")
-            self.thread_id, on_receive = answer.take()
-            if _drops_entries(self.actor_class, on_receive):
-                name = self.actor_class.__name__
-                raise UnusableHandlerError(f"{name} would drop every entry: give it a method on_receive(self, entry)")
-        self.has_started = True
+        if self._is_checked:
+            return
+        assert self._answer is not None
+        warn_at = monotonic() + _START_SECONDS
+        while self.actor.is_alive() and not wait_for(self._answer, CHECK_SECONDS):
+            client.pause(0)  # This raises once the client is closed.
+            if monotonic() >= warn_at:
+                log.warning("consumer %s: a worker cannot join until %s has started", consumer, self.actor)
+                warn_at = math.inf
+        if not self.actor.is_alive():
+            raise pykka.ActorDeadError(f"{self.actor} stopped before handling an entry")
+        self.thread_id, on_receive = self._answer.take()
+        # A program's own ask() may turn an entry into any other message.
+        if _is_stock(self.actor.ask) and _drops_entries(self.actor_class, on_receive):
+            name = self.actor_class.__name__
+            raise UnusableHandlerError(f"{name} would drop every entry: give it a method on_receive(self, entry)")
+        self._is_checked = True
 
 
 def receivers_of(handler: Any) -> list[Receiver]:
     """Return the receiver if a handler is a running actor's ask(), and otherwise none."""
     # A program's own ask() may be any function, so it stays on the caller's thread.
-    if not _module_of(handler).startswith(("pykka.", "redpaxos.actors.")) or handler.__name__ != "ask":
+    if not _is_stock(handler) or handler.__name__ != "ask":
         return []
     return [Receiver(handler.__self__)] if handler.__self__.is_alive() else []
 
@@ -97,6 +111,11 @@ def _module_of(method: object) -> str:
     """Return the module that has a method's code, or "". A wrapper or a mock may have copied `__module__`."""
     function = method.__func__ if type(method) is MethodType else None
     return str(function.__globals__.get("__name__")) if type(function) is FunctionType else ""
+
+
+def _is_stock(method: object) -> bool:
+    """Return whether a method is that of Pykka or of our actors, and not a program's own."""
+    return _module_of(method).startswith(("pykka.", "redpaxos.actors."))
 
 
 def _drops_entries(kind: type, on_receive: object) -> bool:

@@ -69,7 +69,7 @@ def test_a_worker_joins_after_on_start(workers, cook, run, gate, *, monkeypatch,
     eventually(lambda: caplog.text.count("cannot join until Cook") == 2)
     stopped.stop()
     stopped.result(SECONDS)
-    assert workers.client.consumers() == []
+    assert not workers.status().workers
     gate.set()
     patient.result(SECONDS)
     assert [entry.revision for entry in got] == [1, 2, 3]
@@ -85,7 +85,19 @@ def test_a_failed_start_or_a_closed_client_ends_the_wait(nodes, client, cook, ru
     gate.set()
     with pytest.raises(pykka.ActorDeadError):
         failed.result(SECONDS)
-    assert client.consumers() == []
+    assert not client.consumer("billing").status().workers
+
+
+def test_a_new_consumer_holds_the_log_while_its_actor_starts(workers, cook, run, gate):
+    workers.append(3)
+    got = []
+    running = run(cook(on_start=gate.wait, on_receive=got.append), follow=False)
+    eventually(workers.client.consumers)
+    with pytest.raises(redpaxos.RejectedError, match="billing"):
+        workers.client.trim(3)
+    gate.set()
+    running.result(SECONDS)
+    assert [entry.revision for entry in got] == [1, 2, 3]
 
 
 def test_an_actor_without_on_receive_gets_no_entry(client, cook):
@@ -93,7 +105,7 @@ def test_an_actor_without_on_receive_gets_no_entry(client, cook):
         client.consumer("billing").run(cook().ask)
     with pytest.raises(redpaxos.RejectedError, match="Cook would drop every entry"):
         asyncio.run(redpaxos.asyncio.Client(client).consumer("billing").run(cook().ask))
-    assert client.consumers() == []
+    assert not client.consumer("billing").status().workers
 
 
 def test_on_receive_may_come_from_a_mock_or_from_on_start(client, cook):

@@ -93,6 +93,7 @@ class WorkerProcess(Process):
             self._errors.append,
             on_call=self._monitor.note_call if arguments.http else None,
             on_ready=partial(self._print_up, as_json=as_json),
+            creates_after_start=True,
         )
         while self._worker.thread.is_alive() and self._is_wanted():
             self._worker.thread.join(_CHECK_SECONDS)
