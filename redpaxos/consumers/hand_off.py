@@ -30,6 +30,7 @@ from redpaxos.consumers.handlers import (
     is_final,
     make_dead_letter,
     to_batch,
+    waiter_of,
 )
 from redpaxos.consumers.pool import Pool
 from redpaxos.consumers.receivers import LOOKUP, Receiver
@@ -51,6 +52,7 @@ class HandOff:
     def __init__(self, worker: Worker, on_call: OnCall | None = None, *, is_inline: bool = False) -> None:
         """`is_inline` says that the worker's thread is a program's own, which would call a plain function itself."""
         self._is_inline = is_inline
+        self._thread_id = threading.get_ident()
         self._worker = worker
         self._receivers: Sequence[Receiver] = worker.receivers
         self._pool = Pool(worker.options.concurrency or 1)
@@ -140,10 +142,6 @@ class HandOff:
         if is_done:
             self._end(delivery, error)
             return
-        if self._is_inline and _has_hook(result):  # The hook may use objects that belong to the program's thread.
-            delivery.call.end_on_worker(partial(self._await, delivery, result, delivery.call))
-            self._end_loan()
-            return
         try:
             self._pool.submit(delivery.call, partial(self._await, delivery, result))
         except RuntimeError as failure:  # No thread can start. The work may be running, so it must not be retried.
@@ -173,7 +171,14 @@ class HandOff:
 
     def _await(self, delivery: "_Delivery", result: object, call: Call) -> None:
         call.thread_id = threading.get_ident()
+        is_elsewhere = self._is_inline and call.thread_id != self._thread_id
         try:
+            while is_elsewhere and (wait := waiter_of(result)) is not None:
+                if _has_hook(result):  # The hook may use objects that belong to the program's thread.
+                    call.end_on_worker(partial(self._await, delivery, result, call))
+                    self._end_loan()
+                    return
+                result = wait()
             await_result(result)
         except BaseException as error:
             self._end(delivery, error)

@@ -122,10 +122,30 @@ def test_a_stopping_learner_answers_the_running_call_and_commits_it_before_on_st
 
 
 def test_a_receiver_may_stop_its_learner(proposer, learner):
+    for value in range(20):
+        proposer.append(value)
     learner.consume("books", Calls.start(lambda entry: learner.stop()))
-    proposer.append("tea")
     assert learner.actor_stopped.wait(SECONDS)
     assert status().next_revision == 2
+
+
+def test_a_references_own_ask_may_reach_an_actor_without_on_receive(proposer, learner):
+    got = SimpleQueue()
+
+    class ToCook(pykka.ActorRef):
+        def ask(self, message, **options):
+            return super().ask(pykka.messages.ProxyCall(("cook",), (message,), {}), **options)
+
+    class Kitchen(pykka.ThreadingActor):
+        def adapter(self):
+            return ToCook(self)
+
+        def cook(self, entry):
+            got.put(entry.value)
+
+    learner.consume("books", Kitchen.start().proxy().adapter().get(timeout=SECONDS))
+    proposer.append("tea")
+    assert got.get(timeout=SECONDS) == "tea"
 
 
 def test_a_learner_stops_without_its_cluster(network, proposer, learner, monkeypatch, caplog):

@@ -3,6 +3,7 @@
 import asyncio
 import logging
 import queue
+import signal
 import threading
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
@@ -239,13 +240,80 @@ def test_a_stop_withdraws_an_entry_that_waits_behind_another_message(workers, co
     assert (got, workers.status().next_revision) == ([1], 2)
 
 
-def test_the_hook_of_a_returned_future_runs_on_the_callers_thread(workers, cook):
+@pytest.mark.parametrize("is_nested", [False, True])
+def test_the_hook_of_a_returned_future_runs_on_the_callers_thread(workers, cook, is_nested):
     threads = []
     other = cook(on_receive=id)
     actor = cook(on_receive=lambda it: other.ask(it, block=False).map(lambda _: threads.append(threading.get_ident())))
+    outer = cook(on_receive=lambda it: actor.ask(it, block=False)) if is_nested else actor
     workers.append(2)
-    workers.billing.run(actor.ask, follow=False)
+    workers.billing.run(outer.ask, follow=False)
     assert threads == [threading.get_ident()] * 2
+
+
+@contextmanager
+def on_signal(handle):
+    """Yield a function that makes the main thread call `handle`, wherever that thread is."""
+    previous = signal.signal(signal.SIGUSR1, lambda *_: handle())
+    try:
+        yield lambda: signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+    finally:
+        signal.signal(signal.SIGUSR1, previous)
+
+
+@pytest.mark.parametrize("options", [{"concurrency": 2}, {"time_limit": SECONDS}])
+def test_a_signal_handler_may_ask_the_actor_while_an_entry_is_being_queued(workers, cook, options):
+    answers = []
+    actor = cook(on_receive=lambda it: "fine" if it == "health" else None)
+    inbox = actor.actor_inbox
+
+    def put_under_lock(envelope, put=inbox._put):  # noqa: SLF001
+        put(envelope)
+        if hasattr(envelope, "call"):
+            vars(inbox).pop("_put")
+            send_signal()
+
+    def ask():
+        assert inbox.mutex.acquire(timeout=SECONDS / 2)  # Otherwise ask() would block forever.
+        inbox.mutex.release()
+        answers.append(actor.ask("health", timeout=SECONDS))
+
+    workers.append(3)
+    vars(inbox).update(_put=put_under_lock)
+    with on_signal(ask) as send_signal:
+        workers.billing.run(actor.ask, follow=False, **options)
+    assert answers == ["fine"]
+
+
+def test_an_interrupt_of_the_main_thread_awaits_the_running_call_and_ends_only_that_run(workers, cook, gate):
+    got = []
+
+    def handle(entry):
+        if not got:
+            send_signal()
+            gate.wait()
+        got.append(entry.revision)
+
+    def interrupt():
+        gate.set()
+        raise KeyboardInterrupt
+
+    actor = cook(on_receive=handle)
+    workers.append(1)
+    with on_signal(interrupt) as send_signal, pytest.raises(KeyboardInterrupt):
+        workers.billing.run(actor.ask, concurrency=2)
+    assert (got, workers.status().next_revision, workers.status().workers) == ([1], 2, [])
+    workers.append(1)
+    workers.billing.run(actor.ask, concurrency=2, follow=False)
+    assert got == [1, 2]
+
+
+def test_a_handler_stops_a_run_of_the_main_thread_and_its_error_reaches_that_thread(workers, cook):
+    workers.append(1, 3)
+    with pytest.raises(ZeroDivisionError):
+        workers.billing.run(cook(on_receive=lambda _: 1 / 0).ask, concurrency=2, fail_fast=True)
+    workers.billing.run(cook(on_receive=lambda _: workers.billing.stop()).ask, concurrency=2)
+    assert workers.status().next_revision == 2
 
 
 def test_the_end_of_the_last_call_interrupts_a_commit_that_gets_no_answer(workers, cook, run, gate, monkeypatch):
