@@ -161,6 +161,14 @@ def test_only_the_copy_of_an_append_that_a_trimmed_slot_has_refused_is_not_propo
     assert (node.answers(), node.answers("reply:again"), node.proposed) == (["unknown"], ["unknown"], [RED])
 
 
+@pytest.mark.parametrize("actions", [TRIMMED_BLUE, (BLUE,)], ids=["trimmed", "whole"])
+def test_an_id_is_taken_only_by_an_entry_with_another_value(actions):
+    node, other = Proposer(), replace(BLUE, value=RED.value)
+    assert not node.handler.is_id_taken(other)
+    node.execute(*actions)
+    assert (node.handler.is_id_taken(BLUE), node.handler.is_id_taken(other)) == (False, True)
+
+
 def test_a_copy_that_arrives_after_its_trimmed_refusal_is_not_proposed_but_a_retry_is():
     node = Proposer()
     node.execute(*purged(EARLY))
