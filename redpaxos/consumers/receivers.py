@@ -16,9 +16,12 @@ from redpaxos.consumers.failures import log
 from redpaxos.consumers.handlers import CHECK_SECONDS, UnusableHandlerError
 from redpaxos.rpc.futures import Reply, wait_for
 from redpaxos.rpc.thread import ClientThread
+from redpaxos.support.actor_failures import thread_of_actor
+from redpaxos.support.stacks import describe_stack
+from redpaxos.support.text import printable
 
-# A start that takes longer than this is logged.
-_START_SECONDS = 10.0
+START_SECONDS = 10.0
+"""A start that takes longer than this is logged."""
 
 LOOKUP = ProxyGetAttr(attr_path=("on_receive",))
 """A message that Pykka answers itself, without calling the actor."""
@@ -66,11 +69,13 @@ class Receiver:
         if self._is_checked:
             return
         assert self._answer is not None
-        warn_at = monotonic() + _START_SECONDS
+        warn_at = monotonic() + START_SECONDS
         while self.actor.is_alive() and not wait_for(self._answer, CHECK_SECONDS):
             client.pause(0)  # This raises once the client is closed.
             if monotonic() >= warn_at:
-                log.warning("consumer %s: a worker cannot join until %s has started", consumer, self.actor)
+                line = "consumer %s: a worker cannot join until %s has started, which is blocked in %s"
+                stack = describe_stack(thread_of_actor(self.actor), self.actor_class)
+                log.warning(line, consumer, self.actor, printable(stack))
                 warn_at = math.inf
         if not self.actor.is_alive():
             raise pykka.ActorDeadError(f"{self.actor} stopped before handling an entry")

@@ -6,6 +6,7 @@ without changing what they do.
 """
 
 import sys
+import traceback
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from functools import cache, wraps
@@ -52,6 +53,16 @@ def actor_of(frame: FrameType) -> pykka.Actor | None:
         return None
     owner = frame.f_locals.get("self")
     return owner if issubclass(type(owner), pykka.Actor) else None
+
+
+def thread_of_actor(actor: pykka.ActorRef[Any]) -> int:
+    """Return the id of the thread that runs an actor, or 0."""
+    for thread_id, innermost in sys._current_frames().items():  # noqa: SLF001 - it is documented.
+        # Only the outermost actor counts, because its hooks may construct or call others.
+        owners = [owner for frame, _ in traceback.walk_stack(innermost) if (owner := actor_of(frame)) is not None]
+        if owners and getattr(owners[-1], "actor_urn", None) == actor.actor_urn:
+            return thread_id
+    return 0
 
 
 def _catcher_of(error: BaseException | None) -> pykka.Actor | None:

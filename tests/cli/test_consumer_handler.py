@@ -137,12 +137,25 @@ def test_without_a_stop_timeout_only_a_second_signal_limits_a_running_call(shop,
 
 def test_it_joins_and_is_ready_only_after_on_start(shop, tmp_path):
     worker = shop.run("Late")
-    eventually(lambda: "has not joined" in worker.get("/ready")[1])
+    eventually(lambda: "has not joined: the handler's on_start()" in worker.get("/ready")[1])
     worker.out.await_text("starting")
     assert (worker.probes(), worker.lines(), shop.exists()) == ((200, 503), ["starting"], False)
     (tmp_path / "go").touch()
     eventually(lambda: worker.probes() == (200, 200))
     assert len(shop.status().workers) == 1
+
+
+def test_a_start_that_hangs_says_where(shop, tmp_path):
+    (tmp_path / "hung_module.py").write_text("import threading\nthreading.Event().wait()")
+    places = {
+        "Late": "Late.on_start",
+        "HungConstructor": "HungConstructor.__init__",
+        "hung_module:Cook": "hung_module.py:2",
+    }
+    workers = {place: shop.run(handler) for handler, place in places.items()}
+    for place, worker in workers.items():
+        worker.log.await_text("is blocked in")
+        assert place in worker.log.read_text()
 
 
 def test_a_start_that_hangs_can_be_stopped(shop):

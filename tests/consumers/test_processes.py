@@ -99,6 +99,7 @@ def test_commands_run_in_batches_and_end_at_their_time_limit_or_with_their_worke
         assert manage("ls").stdout.count("sh exceeded its time limit of 0.3 s") == 2
         mistyped = manage("retry", "billing", "c")
         assert (mistyped.exit_code, "'c' is not parked" in mistyped.stderr) == (0, True)
+        assert "takes a stream, not a revision" in manage("retry", "billing", "1").stderr
         with start("billing", "--batch 4 --retry-parked 1m --no-follow", "wc -l") as fixed:
             assert fixed.communicate(timeout=60)[0].split() == ["1", "1", "4", "4"]
 

@@ -62,7 +62,7 @@ def run(client, cook, gate):
 
 
 def test_a_worker_joins_after_on_start(workers, cook, run, gate, *, monkeypatch, caplog):
-    monkeypatch.setattr(receivers, "_START_SECONDS", 0)
+    monkeypatch.setattr(receivers, "START_SECONDS", 0)
     workers.append(3)
     got = []
     actor = cook(on_start=gate.wait, on_receive=got.append)

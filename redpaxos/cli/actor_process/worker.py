@@ -1,6 +1,7 @@
 """The process of `consumer run --handler`: a client whose worker calls the user's actors."""
 
 import logging
+import threading
 import time
 from contextlib import ExitStack, closing, suppress
 from functools import partial
@@ -23,10 +24,13 @@ from redpaxos.config.options import secret_in
 from redpaxos.consumers.actor_worker import ActorWorker, await_commits
 from redpaxos.consumers.handlers import UnusableHandlerError
 from redpaxos.consumers.job import Options
+from redpaxos.consumers.receivers import START_SECONDS
 from redpaxos.errors import NodeFailedError, RejectedError
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.storage.guard import NOT_INHERITED
 from redpaxos.support.probes import ProbeServer
+from redpaxos.support.stacks import describe_stack
+from redpaxos.support.text import printable
 from redpaxos.support.threads import start_thread
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.open import find_servers, open_transport
@@ -77,6 +81,7 @@ class WorkerProcess(Process):
         if arguments.http:
             self._listen(arguments.http)  # /live answers even during a slow import.
         foreground.finalize_at_exit()
+        start_thread("redpaxos-start", partial(self._report_slow_start, threading.get_ident()))
         kind = load_handler(path, self._causes)
         dead_letter = load_dead_letter(arguments.dead_letter, self._causes) if arguments.dead_letter else None
         self._handle_signals()
@@ -103,6 +108,13 @@ class WorkerProcess(Process):
             raise self._explained(self._errors[0])
         if self._is_wanted() and consumer.status().parked:
             raise RejectedError(f"consumer {consumer.name!r} has parked streams: see `redpaxos consumer ls`")
+
+    def _report_slow_start(self, thread_id: int) -> None:
+        """Say where the user's module or constructor hangs. The worker does that for on_start()."""
+        if not (self._shutting_down.wait(START_SECONDS) or self._is_constructed):
+            line = "%s is still loading its handler after %g s, and is blocked in %s"
+            stack = printable(describe_stack(thread_id, object))
+            _log.warning(line, self._title, START_SECONDS, stack, extra={"event": "starting"})
 
     def _await_calls(self, worker: ActorWorker) -> None:
         """Without --stop-timeout, wait until the running calls have ended, or a second signal arrives."""
@@ -183,7 +195,10 @@ class WorkerProcess(Process):
             return "the worker is connecting"
         if stuck := self._worker.stuck:
             return stuck
-        return "" if self._worker.is_ready else "the worker has not joined: it waits for its actors or for the cluster"
+        if self._worker.is_ready:
+            return ""
+        cause = "it waits for the cluster" if self._worker.has_started else "the handler's on_start() has not returned"
+        return f"the worker has not joined: {cause}"
 
     def _note_signal(self) -> None:
         if self._signalled.is_set():
