@@ -52,7 +52,6 @@ class HandOff:
     def __init__(self, worker: Worker, on_call: OnCall | None = None, *, is_inline: bool = False) -> None:
         """`is_inline` says that the worker's thread is a program's own, which would call a plain function itself."""
         self._is_inline = is_inline
-        self._thread_id = threading.get_ident()
         self._worker = worker
         self._receivers: Sequence[Receiver] = worker.receivers
         self._pool = Pool(worker.options.concurrency or 1)
@@ -169,13 +168,13 @@ class HandOff:
         else:
             self._await(delivery, result, call)
 
-    def _await(self, delivery: "_Delivery", result: object, call: Call) -> None:
+    def _await(self, delivery: "_Delivery", result: object, call: Call, *, is_on_worker: bool = False) -> None:
         call.thread_id = threading.get_ident()
-        is_elsewhere = self._is_inline and call.thread_id != self._thread_id
+        is_elsewhere = self._is_inline and not is_on_worker
         try:
             while is_elsewhere and (wait := waiter_of(result)) is not None:
                 if _has_hook(result):  # The hook may use objects that belong to the program's thread.
-                    call.end_on_worker(partial(self._await, delivery, result, call))
+                    call.end_on_worker(partial(self._await, delivery, result, call, is_on_worker=True))
                     self._end_loan()
                     return
                 result = wait()

@@ -251,6 +251,22 @@ def test_the_hook_of_a_returned_future_runs_on_the_callers_thread(workers, cook,
     assert threads == [threading.get_ident()] * 2
 
 
+def test_a_worker_leaves_after_a_hook_although_its_caller_was_interrupted(workers, cook, gate, monkeypatch):
+    def handle(entry):
+        workers.billing.stop()
+        gate.wait()
+        return other.ask(entry, block=False).map(hooked.append)
+
+    hooked, other = [], cook(on_receive=id)
+    monkeypatch.setattr("redpaxos.consumers.worker.Worker.finish_calls", Mock(side_effect=KeyboardInterrupt))
+    workers.append(1)
+    with pytest.raises(KeyboardInterrupt):
+        workers.billing.run(cook(on_receive=handle).ask)
+    gate.set()
+    workers.until(lambda status: status.next_revision == 2 and not status.workers)
+    assert len(hooked) == 1
+
+
 @contextmanager
 def on_signal(handle):
     """Yield a function that makes the main thread call `handle`, wherever that thread is."""

@@ -167,6 +167,8 @@ def test_an_id_is_taken_only_by_an_entry_with_another_value(actions):
     assert not node.handler.is_id_taken(other)
     node.execute(*actions)
     assert (node.handler.is_id_taken(BLUE), node.handler.is_id_taken(other)) == (False, True)
+    node.handler.reported_ends.append(100)  # The id may have expired in a slot that this node lacks.
+    assert not node.handler.is_id_taken(other)
 
 
 def test_a_copy_that_arrives_after_its_trimmed_refusal_is_not_proposed_but_a_retry_is():
