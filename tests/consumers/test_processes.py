@@ -101,7 +101,8 @@ def test_commands_run_in_batches_and_end_at_their_time_limit_or_with_their_worke
         assert (mistyped.exit_code, "'c' is not parked" in mistyped.stderr) == (0, True)
         assert "takes a stream, not a revision" in manage("retry", "billing", "1").stderr
         with start("billing", "--batch 4 --retry-parked 1m --no-follow", "wc -l") as fixed:
-            assert fixed.communicate(timeout=60)[0].split() == ["1", "1", "4", "4"]
+            # After a slow retry, the rest of its stream goes before the next retry.
+            assert fixed.communicate(timeout=60)[0].split() in (["1", "1", "4", "4"], ["1", "4", "1", "4"])
 
         assert [manage("seek", "billing", target).exit_code for target in ("soon", "12", "end", "2")] == [2, 3, 0, 0]
         client.trim(4, force=True)
