@@ -54,6 +54,11 @@ def test_the_general_search_combines_all_features_in_one_run():
     assert result.violation is None, result.report()
 
 
+def test_a_deposed_leaders_vote_is_a_delayed_copy_of_a_proposal_whose_condition_was_ahead():
+    result = run_takeovers(140554072)
+    assert result.violation is None, result.report()
+
+
 @pytest.mark.slow
 def test_answers_are_true_through_takeovers_trims_and_erasures():
     results = list(map(run_takeovers, range(25)))

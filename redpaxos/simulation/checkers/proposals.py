@@ -178,9 +178,10 @@ class ProposalChecker:
         arrived_at = min(publication.arrival_times.get(node, ()), default=math.inf)
         if arrived_at > end or not self._was_responsive(node, start, end):
             return True
+        refusals = [sent for sent in self._answers_to(publication) if sent.answer == refusal]
         if not refusal.is_about_size:
-            return False
+            # A deposed leader's copy may wait in a minority's votes, until a later leader recovers its slot.
+            return bool(refusals) and all(entry.ballot < sent.ballot for sent in refusals)
         # No slot orders a refusal for size, so only a leader's refusal can bind, and only its successors.
-        refusals = (sent for sent in self._answers_to(publication) if sent.answer == refusal)
         is_by_predecessor = any(sent.node == sent.ballot.node and sent.ballot < entry.ballot for sent in refusals)
         return publication.group != LOG or not is_by_predecessor
