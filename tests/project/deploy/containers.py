@@ -8,11 +8,10 @@ everything back. It uses its own project names, image names and ports, so your c
 The results below come from one emulated Debian 13 machine with Docker 26.1, Compose 2.26 and systemd 257. The base
 images were stand-ins, built from Debian 12's Python and Redis.
 
-With 0.13, the worker of actors.yaml passed, with a dependency in its image. It handled each order once through three
-redeploys, one of which could not start. Under systemd, with the ACL but without TLS, a worker passed a restart, and its
-user could not read an actor's files.
-
-With 0.12, actors.yaml passed, including a new volume for each kind of actor. A restore has not run.
+With 0.13, actors.yaml passed, including a new volume for each kind of actor, and a subclass without a volume. A restore
+has not run. The worker had a dependency in its image, and handled each order once through three redeploys, one of
+which could not start. Under systemd, with the ACL but without TLS, a worker passed a restart, and its user could not
+read an actor's files.
 
 The other results are those of 0.11:
 
