@@ -172,7 +172,10 @@ class HandOff:
         call.thread_id = threading.get_ident()
         is_elsewhere = self._is_inline and not is_on_worker
         try:
-            while is_elsewhere and (wait := waiter_of(result)) is not None:
+            while is_elsewhere:
+                wait = waiter_of(result)
+                if wait is None:
+                    break
                 if _has_hook(result):  # The hook may use objects that belong to the program's thread.
                     call.end_on_worker(partial(self._await, delivery, result, call, is_on_worker=True))
                     self._end_loan()
