@@ -187,6 +187,15 @@ def test_operations_that_may_be_queued_are_resent_less_and_less_often():
     assert (numbers_in(rig.after(0.25)), rig.due - rig.now) == ([[3]], 0.5)
 
 
+def test_a_duplicate_answer_postpones_the_resend_by_one_round():
+    rig = idle()
+    rig.submit(2)
+    rig.after(0.125)
+    rig.answer(1)
+    assert rig.after(0.125) == []
+    assert rig.seconds_to_search() == 0.5
+
+
 def test_an_operation_that_was_just_sent_is_not_late():
     assert opened().seconds_to_search() == 0.5
 

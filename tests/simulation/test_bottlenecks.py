@@ -125,6 +125,14 @@ def test_a_large_value_that_closely_follows_an_election_starts_no_flood_of_copie
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("seed", [140553806, 140554576])
+def test_puts_that_wait_behind_copies_of_earlier_ones_are_not_sent_again(seed):
+    assert KINDS[seed % len(KINDS)] is bottlenecks.putting_client
+    result = run(plan=draw_bottleneck(seed))
+    assert result.violation is None, result.report()
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [0.25, 0.5, 0.75])
 def test_acceptors_that_take_a_multiple_of_the_timeout_get_no_flood_of_copies(seconds):
     plan = first_plan(bottlenecks.slow_acceptors)

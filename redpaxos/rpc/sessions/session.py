@@ -366,13 +366,14 @@ class ClientSession:
         is_done = result.kind in _DONE_KINDS
         resending = self._resending
         keep_alive = self._keep_alive
+        # Even a duplicate shows that the leader is working through its queue, where the awaited operations may be.
+        resending.has_progressed = True
+        resending.answered_at = self._loop.now
         for number, body in enumerate(result.bodies, result.number):
             pending = backlog.unanswered.get(number)
             if pending is None:
                 continue  # The operation has already finished, through an earlier response or a timeout.
             self._refusal_count = 0
-            resending.has_progressed = True
-            resending.answered_at = self._loop.now
             if number > resending.last_answered:  # noqa: PLR1730 - max() would be a call for each operation.
                 resending.last_answered = number
             if pending.is_internal:  # Any response to a keep-alive confirms the session, and unblocks operations.
