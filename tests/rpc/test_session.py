@@ -196,6 +196,15 @@ def test_a_duplicate_answer_postpones_the_resend_by_one_round():
     assert rig.seconds_to_search() == 0.5
 
 
+def test_the_answer_to_a_later_operation_that_has_timed_out_shows_a_loss():
+    rig = idle()
+    rig.submit(2)
+    rig.submit(3, timeout=0.0625)
+    rig.after(0.125)
+    rig.answer(3)
+    assert (rig.outcomes(), numbers_in(rig.after(0.125))) == ([(3, UNKNOWN)], [[2]])
+
+
 def test_an_operation_that_was_just_sent_is_not_late():
     assert opened().seconds_to_search() == 0.5
 

@@ -370,12 +370,12 @@ class ClientSession:
         resending.has_progressed = True
         resending.answered_at = self._loop.now
         for number, body in enumerate(result.bodies, result.number):
+            if number > resending.last_answered:  # noqa: PLR1730 - max() would be a call for each operation.
+                resending.last_answered = number
             pending = backlog.unanswered.get(number)
             if pending is None:
                 continue  # The operation has already finished, through an earlier response or a timeout.
             self._refusal_count = 0
-            if number > resending.last_answered:  # noqa: PLR1730 - max() would be a call for each operation.
-                resending.last_answered = number
             if pending.is_internal:  # Any response to a keep-alive confirms the session, and unblocks operations.
                 keep_alive.confirmed_at = self._loop.now
             # The log rejects an operation if the session stores too many results, but still renews the session.
