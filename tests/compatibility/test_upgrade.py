@@ -33,6 +33,11 @@ CLUSTERS = [
     for number in RAISED
     if number >= first
 ]
+# The previous version, and the older ones that have today's cluster version.
+DOWNGRADES = [
+    *(pytest.param(number, marks=pytest.mark.prove) for number in EARLIER[:-1] if number >= RELEASE),
+    EARLIER[-1],
+]
 
 # What an old client starts before the upgrade, and still has after finalization.
 BEGIN = """
@@ -220,17 +225,18 @@ def test_the_former_release_opens_no_store_after_finalization_and_fails_its_heal
 
 
 @pytest.mark.parametrize("layout", [pytest.param(NODES, marks=pytest.mark.prove), ACTORS])
+@pytest.mark.parametrize("number", DOWNGRADES)
 def test_the_previous_version_reopens_every_directory_after_an_upgrade_under_load(
-    redis_server, tmp_path, releases, layout
+    redis_server, tmp_path, releases, layout, number
 ):
     """The cluster version is held only if this version would raise it."""
-    former = releases[EARLIER[-1]]
+    former = releases[number]
 
     def has_versions(versions):
         return "versions: " + ", ".join(map(" has ".join, sorted(versions.items()))) in run(cluster, "status")[1]
 
     with (
-        Cluster(redis_server, tmp_path, name=f"back-{layout}", layout=layout) as cluster,
+        Cluster(redis_server, tmp_path, name=f"back-{layout}-{number}", layout=layout) as cluster,
         cluster.client() as client,
         former.client(cluster) as old,
         former.client(cluster) as worker,

@@ -12,7 +12,7 @@ def read(tmp_path, value):
     return read_config(file).settings.max_cluster_version
 
 
-@pytest.mark.parametrize(("value", "release"), [("13", 12), ('"0.13"', 12), ("11", 11), ('"0.10"', 10)])
+@pytest.mark.parametrize(("value", "release"), [("14", 12), ("13", 12), ('"0.13"', 12), ("11", 11), ('"0.10"', 10)])
 def test_a_version_selects_its_release(tmp_path, value, release):
     assert read(tmp_path, value) == release
 

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from tests.helpers.cluster import Cluster
 
-EARLIER = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12)
+EARLIER = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13)
 
 # Runs each line of its input, and answers with the value of the last expression or with the error.
 _INTERPRETER = """
