@@ -6,6 +6,7 @@ from time import monotonic
 from redpaxos.consumers.calls import Call, EndedCalls
 from redpaxos.consumers.failures import ABANDONED, log, log_failure, place_of
 from redpaxos.consumers.job import Options
+from redpaxos.consumers.shares import position_of
 from redpaxos.paxos.machines.kv.consumers import Record, Straggler
 from redpaxos.paxos.values import Entry
 from redpaxos.support.stacks import describe_stack
@@ -25,6 +26,9 @@ class AbandonedCalls:
     def __init__(self, name: str, options: Options) -> None:
         self.running: set[Call] = set()
         self.ended = EndedCalls()
+        # The streams that get no call while an earlier one runs, which was abandoned or made under an earlier claim.
+        # An abandoned call leaves this once its stream is parked, because then an operator decides.
+        self.occupied: dict[str, Call] = {}
         # By the stream and first revision of each uncommitted late success: where that stream continues.
         self.successes: dict[tuple[str, int], int] = {}
         self._name = name
@@ -60,9 +64,20 @@ class AbandonedCalls:
         """Note that a call has exceeded its time limit."""
         call.is_abandoned = True
         self.running.add(call)
+        self.occupy(call)
         if len(self.running) == self._options.max_calls:
             problem = f"abandoned calls have reached max_calls={len(self.running)}"
             log.warning("consumer %s: %s, so the worker waits until one of them ends", self._name, problem)
+
+    def occupy(self, call: Call) -> None:
+        """Keep further calls from the streams of this one."""
+        self.occupied.update({entry.stream: call for entry in call.entries})
+
+    def vacate(self, call: Call) -> None:
+        """Undo occupy()."""
+        for entry in call.entries:
+            if self.occupied.get(entry.stream) is call:
+                del self.occupied[entry.stream]
 
     def end(self, call: Call) -> None:
         """Note the late outcome of a call."""
@@ -77,6 +92,7 @@ class AbandonedCalls:
             log.info("consumer %s: %s has succeeded", self._name, what)
         else:
             log.warning("consumer %s: %s has succeeded, which counts only with retry_parked", self._name, what)
+        self.vacate(call)
         self.running.discard(call)
 
     def resume_streams(self, record: Record, unparked: Collection[Entry]) -> bool:
@@ -94,8 +110,13 @@ class AbandonedCalls:
             record.stragglers[stream] = Straggler(self.successes[stream, revision])
         return bool(resumed)
 
-    def adopt(self) -> None:
+    def adopt(self, record: Record) -> None:
         """Continue from a successful commit."""
+        for stream, call in list(self.occupied.items()):
+            is_parked = stream in record.stragglers and record.stragglers[stream].error.startswith(ABANDONED)
+            was_skipped = call.is_probe and position_of(record, stream) > call.entries[0].revision
+            if call.is_abandoned and (is_parked or was_skipped):
+                del self.occupied[stream]
         if self.successes:
             self.successes = {place: self.successes[place] for place in self.successes.keys() & self._running_places()}
 

@@ -1,16 +1,21 @@
 """Choose the entries of the next call, so that each stream stays in order while others pass it. This performs no I/O.
 
 An unhandled entry is always in the feed or in its stream's backlog. It enters the backlog before it leaves the feed, so
-the positions are right even after Ctrl-C. Each backlog is running, paused, due, or held until it is parked. The oldest
+the positions are right even after Ctrl-C. Each backlog is running, paused, due, or held. The oldest
 due entry starts first. If streams may pass each other, those whose pause has ended wait in a queue of their own.
+
+Late streams have a feed and a heap of due backlogs of their own, and their calls alternate with the others.
 """
 
 import math
 from collections import defaultdict, deque
-from collections.abc import Collection
+from collections.abc import Callable, Collection, Container
 from heapq import heappop, heappush
-from itertools import islice
+from itertools import islice, takewhile
 from operator import attrgetter
+from typing import TypeAlias
+
+from msgspec import Struct
 
 from redpaxos.paxos.values import Entry
 
@@ -26,17 +31,32 @@ def bytes_of(entry: Entry) -> int:
     return len(entry.value) + _ENTRY_OVERHEAD_BYTES
 
 
+_Heap: TypeAlias = list[tuple[int, str]]
+"""The first revisions of due backlogs, with their streams."""
+
+
+class _LateStreams(Struct):
+    """The streams of the late feed."""
+
+    fresh: deque[Entry]
+    selects: Callable[[str], bool]
+    due: _Heap = []
+    go_next: bool = False
+
+
 class Backlogs:
     """A worker's backlogs. With `keeps_log_order`, no entry passes a paused one."""
 
     def __init__(self, *, keeps_log_order: bool) -> None:
-        self.fresh: deque[Entry] = deque()  # The feed's entries.
+        self.fresh: deque[Entry] = deque()  # The main feed's entries.
         self.open: dict[str, Entry] = {}  # The first entry of each backlog.
         self.retries: deque[Entry] = deque()  # The entries whose pauses have ended, unless the log's order is kept.
         self.capacity = 1  # How many backlogs fit into the record.
-        self.uncommitted: set[int] = set()  # The revisions that count towards COMMIT_COUNT.
+        # The revisions that count towards COMMIT_COUNT, each with the start of its successful call, or infinity.
+        self.uncommitted: dict[int, float] = {}
         self._keeps_log_order = keeps_log_order
-        self._due: list[tuple[int, str]] = []  # A heap of first revisions, with their streams.
+        self._due: _Heap = []
+        self._late: _LateStreams | None = None
         self._paused: list[tuple[float, str]] = []  # A heap of the times at which pauses end, with their streams.
         self._failed: set[int] = set()  # The revisions of failed calls, which are not batched again.
         self._waiting: defaultdict[str, deque[Entry]] = defaultdict(deque)  # The later entries, if a backlog has any.
@@ -74,32 +94,42 @@ class Backlogs:
     def peek(self) -> Entry | None:
         """Return the oldest entry that may start, or else a retry. Fresh entries that must wait move to backlogs."""
         fresh = self.fresh
-        if not self.open:
+        late = self._late
+        if late is not None:
+            # A long late stream must leave memory for the others.
+            feeds = [(fresh, self._due, WAITING_BYTES), (late.fresh, late.due, WAITING_BYTES // 2)]
+            first, second = reversed(feeds) if late.go_next else feeds
+            entry = self._oldest(*first) or self._oldest(*second)
+        elif not self.open:
             return fresh[0] if fresh else None
-        barrier = self.barrier()
-        due = self._due[0][0] if self._due else math.inf
-        while fresh and fresh[0].revision < min(due, barrier) and self._has_room():
-            if fresh[0].stream not in self.open:
-                return fresh[0]
-            self._defer()
-        if due < barrier:
-            return self.open[self._due[0][1]]
-        return self.retries[0] if self.retries else None
+        else:
+            entry = self._oldest(fresh, self._due, WAITING_BYTES)
+        return self.retries[0] if entry is None and self.retries else entry
 
-    def start(self, first: Entry, size: int) -> list[Entry]:
-        """Return up to `size` entries in log order, given that of peek() or the first retry. Their backlogs run."""
+    def start(self, first: Entry, size: int, end: float = math.inf, excluded: Container[str] = ()) -> list[Entry]:
+        """Return up to `size` entries in log order, given that of peek() or the first retry. Their backlogs run.
+
+        A batch ends before the revision `end`, and before a fresh entry of an `excluded` stream.
+        """
+        fresh = self.fresh
+        due = self._due
+        if (late := self._late) is not None:
+            late.go_next = not late.selects(first.stream)
+            if not late.go_next:
+                fresh = late.fresh
+                due = late.due
         if size > 1 and first.revision not in self._failed:
-            return self._start_batch(first, size)
+            return self._start_batch(fresh, due, size, min(end, self.barrier()), excluded, first=first)
         if first.stream not in self.open:
             self.open[first.stream] = first
-            self.fresh.popleft()
+            fresh.popleft()
         elif self.retries and first is self.retries[0]:
             self.retries.popleft()
         else:
-            heappop(self._due)
+            heappop(due)
         return [first]
 
-    def finish(self, entries: list[Entry]) -> None:
+    def finish(self, entries: list[Entry], started_at: float = 0.0) -> None:
         """Remove the entries of a successful call. An interrupted removal may be repeated."""
         backlogs = self.open
         unfinished = set()
@@ -107,7 +137,7 @@ class Backlogs:
             stream = entry.stream
             if backlogs.get(stream) is not entry:
                 continue
-            self.uncommitted.add(entry.revision)
+            self.uncommitted[entry.revision] = started_at
             if self._waiting.get(stream):
                 self._advance(stream)
                 unfinished.add(stream)
@@ -149,6 +179,8 @@ class Backlogs:
     def keep(self, streams: Collection[str]) -> None:
         """Close the backlogs of all other streams."""
         self._due = sorted(each for each in self._due if each[1] in streams)
+        if self._late is not None:
+            self._late.due = sorted(each for each in self._late.due if each[1] in streams)
         self._paused = sorted(each for each in self._paused if each[1] in streams)
         self.retries = deque(entry for entry in self.retries if entry.stream in streams)
         for stream in self.open.keys() - streams:
@@ -156,6 +188,27 @@ class Backlogs:
             waiting = self._waiting.pop(stream, ())
             self._waiting_bytes -= sum(map(bytes_of, waiting))
             self._failed.difference_update(entry.revision for entry in (first, *waiting))
+
+    def read_from(self, fresh: deque[Entry], late: tuple[deque[Entry], Callable[[str], bool]] | None) -> None:
+        """Take entries from new feeds. `late` has the entries of the late feed, and a test for its streams."""
+        due = self._due + (self._late.due if self._late else [])
+        self.fresh = fresh
+        self._due = []
+        self._late = None if late is None else _LateStreams(*late)
+        for _, stream in due:
+            self._schedule(stream)
+
+    def _oldest(self, fresh: deque[Entry], heap: _Heap, waiting_bytes: int) -> Entry | None:
+        """Return the oldest entry of one feed that may start. Up to `waiting_bytes` may wait in the backlogs."""
+        barrier = self.barrier()
+        due = heap[0][0] if heap else math.inf
+        while fresh and fresh[0].revision < min(due, barrier) and self._has_room():
+            if fresh[0].stream not in self.open:
+                return fresh[0]
+            if self._waiting_bytes >= waiting_bytes:
+                break
+            self._defer(fresh)
+        return self.open[heap[0][1]] if due < barrier else None
 
     def _has_room(self) -> bool:
         """Return whether another entry may leave the feed. If not, the open backlogs must drain first."""
@@ -166,25 +219,30 @@ class Backlogs:
             and len(self.uncommitted) < COMMIT_COUNT
         )
 
-    def _start_batch(self, first: Entry, size: int) -> list[Entry]:
+    def _start_batch(
+        self, fresh: deque[Entry], due: _Heap, size: int, end: float, excluded: Container[str], *, first: Entry
+    ) -> list[Entry]:
         entries = [] if first.stream in self.open else self.start(first, 1)
-        while self._due and len(entries) < size and self._due[0][0] not in self._failed:
-            _, stream = heappop(self._due)
+        while due and len(entries) < size and due[0][0] < end and due[0][0] not in self._failed:
+            _, stream = heappop(due)
             entries.append(self.open[stream])
-            entries += islice(self._waiting.get(stream, ()), size - len(entries))
+            waiting = takewhile(lambda entry: entry.revision < end, self._waiting.get(stream, ()))
+            entries += islice(waiting, size - len(entries))
         streams = {entry.stream for entry in entries}
-        end = min(self.barrier(), self._due[0][0] if self._due else math.inf)
-        fresh = self.fresh
-        while fresh and len(entries) < size and fresh[0].revision < end and self._has_room():
+        fresh_end = min(end, due[0][0] if due else math.inf)
+        waiting_bytes = WAITING_BYTES if fresh is self.fresh else WAITING_BYTES // 2
+        while fresh and len(entries) < size and fresh[0].revision < fresh_end and self._has_room():
             entry = fresh[0]
+            if entry.stream in excluded or self._waiting_bytes >= waiting_bytes:
+                break
             if entry.stream not in self.open:
                 self.open[entry.stream] = entry
                 fresh.popleft()
                 streams.add(entry.stream)
             elif entry.stream in streams:
-                self._enqueue()
+                self._enqueue(fresh)
             else:
-                self._defer()
+                self._defer(fresh)
                 continue
             entries.append(entry)
         return sorted(entries, key=attrgetter("revision"))
@@ -199,17 +257,18 @@ class Backlogs:
         else:
             del self._waiting[stream]
 
-    def _defer(self) -> None:
+    def _defer(self, fresh: deque[Entry]) -> None:
         """Pass the next fresh entry, whose stream is busy."""
-        self.uncommitted.add(self.fresh[0].revision)
-        self._enqueue()
+        self.uncommitted[fresh[0].revision] = math.inf
+        self._enqueue(fresh)
 
-    def _enqueue(self) -> None:
-        entry = self.fresh[0]
+    def _enqueue(self, fresh: deque[Entry]) -> None:
+        entry = fresh[0]
         self._waiting[entry.stream].append(entry)
-        self.fresh.popleft()
+        fresh.popleft()
         self._waiting_bytes += bytes_of(entry)
 
     def _schedule(self, stream: str) -> None:
         if (first := self.open.get(stream)) is not None:
-            heappush(self._due, (first.revision, stream))
+            late = self._late
+            heappush(late.due if late is not None and late.selects(stream) else self._due, (first.revision, stream))

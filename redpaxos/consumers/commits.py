@@ -24,7 +24,13 @@ class ClaimEndedError(Exception):
 def copy_of(record: Record) -> Record:
     """Return a copy for a commit to change. It shares the parked stragglers, which a commit only replaces."""
     resumed = {stream: replace(each) for stream, each in record.stragglers.items() if not each.error}
-    return replace(record, shards=[replace(shard) for shard in record.shards], stragglers=record.stragglers | resumed)
+    return replace(
+        record,
+        shards=[replace(shard) for shard in record.shards],
+        stragglers=record.stragglers | resumed,
+        recorded=record.recorded.copy(),
+        suspects=record.suspects.copy(),
+    )
 
 
 class Commits:

@@ -10,7 +10,7 @@ from time import monotonic
 
 from redpaxos.consumers import shares
 from redpaxos.consumers.backlogs import Backlogs
-from redpaxos.consumers.failures import DEATHS, Failures, log, log_parked, shorten
+from redpaxos.consumers.failures import Failures, log, log_parked, shorten
 from redpaxos.consumers.job import Job
 from redpaxos.consumers.redaction import is_value_gone, redact
 from redpaxos.consumers.streaks import Streak
@@ -75,7 +75,7 @@ class Parking:
 
     def hold(self, failures: Failures) -> bool:
         """Hold the stream of an entry that has had all its attempts. Return False if the next commit must decide."""
-        if failures.is_abandoned or self.refused or not self._extend_streak(failures):
+        if failures.is_final or self.refused or not self._extend_streak(failures):
             return False
         self.held.add(failures.entry.stream)
         self._held_at = monotonic()
@@ -96,7 +96,7 @@ class Parking:
         for each in exhausted:
             stream = each.entry.stream
             # After a success the outage may be over, so a refused entry gets another attempt first.
-            may_recover = stream in self.refused and stream not in self._streak.failed and not each.is_abandoned
+            may_recover = stream in self.refused and stream not in self._streak.failed and not each.is_final
             if may_recover and self.is_blocked and self._has_room(room, stream):
                 self._backlogs.end_pause(stream)
             if may_recover or not shares.waits_at(record, self._token, each.entry):
@@ -108,16 +108,6 @@ class Parking:
                 self.refused.add(stream)
                 self._release(each)
         return parked
-
-    def park_killer(self, record: Record, entry: Entry) -> bool:
-        """Park the stream of an entry that has killed too many workers, and return whether that was done."""
-        count = shares.deaths_at(record, entry)
-        if count < self._job.options.attempts or not shares.waits_at(record, self._token, entry):
-            return False
-        room = _Room(record)
-        if has_room := self._has_room(room, entry.stream):
-            self._store(record, room, entry, f"{DEATHS}: {count}")
-        return has_room
 
     def mark(self, record: Record, tokens: Collection[int]) -> None:
         """Store whether this worker is blocked, and remove the marks of those that are not among `tokens`."""
@@ -142,7 +132,7 @@ class Parking:
     def _extend_streak(self, failures: Failures) -> bool:
         """Count a stream that would wait for an operator. Return False if too many were parked in a row."""
         was_parked = failures.entry.revision in self._retried  # Old bad entries fail in a row even without an outage.
-        if (self._job.options.retry_seconds or was_parked) and not failures.is_abandoned:
+        if (self._job.options.retry_seconds or was_parked) and not failures.is_final:
             return True
         parked = self._streak.parked
         if failures.entry.stream not in parked and len(parked) >= shares.STRAGGLER_COUNT:

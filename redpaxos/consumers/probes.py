@@ -1,13 +1,14 @@
 """Call parked entries again in rounds, for `retry_parked`. A stream stays parked until its probe has succeeded."""
 
 from collections import deque
+from time import monotonic
 
 from redpaxos.consumers.failures import (
-    AbandonedCallError,
     describe,
     is_safe_to_repeat,
     log,
     log_failure,
+    needs_operator,
     place_of,
     shorten,
 )
@@ -22,6 +23,7 @@ from redpaxos.paxos.values import ERASED, Entry
 from redpaxos.rpc.futures import Reply
 
 _LOGGED_COUNT = 100  # Further failures of a round are only counted.
+_OVERRUN_SECONDS = 2.0  # If other calls are free, a round ends without the probes that take longer than this.
 
 
 class Probes:
@@ -30,7 +32,7 @@ class Probes:
     def __init__(self, job: Job, streak: Streak) -> None:
         # The entries of the next calls, each with its cause if it is a dead letter.
         self.waiting: deque[tuple[Entry, BaseException | None]] = deque()
-        self.running: set[str] = set()  # Streams.
+        self.running: dict[str, float] = {}  # By stream: when the call has left `waiting`.
         self.alarm: Reply[None] = Reply()  # Done once the interval after a round is over.
         self._job = job
         self._streak = streak
@@ -39,6 +41,7 @@ class Probes:
         self._callable: set[int] = set()  # The revisions of the share's parked entries that are safe to repeat.
         self._unread: deque[int] = deque()  # The rest of the round. Its entries may be too large to hold together.
         self._checked: tuple[frozenset[str], dict[str, Straggler]] | None = None  # The source of `_callable`.
+        self._overrunning: set[str] = set()  # These streams miss the next round, so that they too get an interval.
         self._failure_count = 0
         self._outcomes: dict[Entry, Straggler] = {}  # What the next commit stores for the streams of these entries.
 
@@ -59,8 +62,10 @@ class Probes:
 
     def begin_round(self, record: Record, share: Share) -> None:
         """List the parked entries of the share. The rest of an unfinished round stays first."""
-        begun = self.running | {entry.stream for entry, _ in self.waiting} | {entry.stream for entry in self._outcomes}
+        begun = {*self.running, *self._overrunning, *(entry.stream for entry, _ in self.waiting)}
+        begun.update(entry.stream for entry in self._outcomes)
         self._unread += sorted(_callable_in(record, share.parked - begun).difference(self._unread))
+        self._overrunning = set()
         cancel(self._job.keys.thread, self.alarm)
         self.alarm = Reply()
         self._owes_round = False
@@ -83,28 +88,29 @@ class Probes:
     def start(self) -> BaseException | None:
         """Note that the first waiting call runs, and return its cause."""
         entry, cause = self.waiting[0]
-        self.running.add(entry.stream)
+        self.running[entry.stream] = monotonic()
         self.waiting.popleft()
         return cause
 
     def end(self, entry: Entry, error: BaseException | None, *, is_dead_letter: bool) -> None:
         """Note the outcome of a probe, or of the dead letter that follows one."""
         name = self._job.keys.name
-        self.running.discard(entry.stream)
+        self.running.pop(entry.stream, None)
         if error is None:
             self.resume_after(entry)
             if not is_dead_letter:
                 log.info("consumer %s: a retry succeeded for the parked %s", name, place_of(entry))
             return
         self._failure_count += 1
-        if isinstance(error, AbandonedCallError):
+        if needs_operator(error):
             self._outcomes[entry] = Straggler(entry.revision, describe(error))
         what = "dead_letter" if is_dead_letter else "a retry"
         if entry in self._outcomes or (self._failure_count <= _LOGGED_COUNT and self._streak.may_log(what)):
             log_failure(name, f"{what} failed for the parked {place_of(entry)}", error, with_traceback=False)
 
-    def add_dead_letter(self, entry: Entry, cause: BaseException) -> None:
-        """Follow a failed probe with a dead letter, unless an operator has resumed the stream meanwhile."""
+    def put_first(self, entry: Entry, cause: BaseException | None) -> None:
+        """Have a dead letter or a postponed probe go next, unless an operator has resumed the stream meanwhile."""
+        self.running.pop(entry.stream, None)
         if entry.revision in self._callable:
             self.waiting.appendleft((entry, cause))
 
@@ -131,8 +137,16 @@ class Probes:
             self.waiting = deque(each for each in self.waiting if each[0].revision in self._callable)
         if has_new_shards and self._job.options.retry_seconds:
             self._owes_round = True
-        if self._is_in_round and not self.is_busy:
+        if self._is_in_round and (not self.is_busy or self._is_overrun()):
             self._end_round()
+
+    def _is_overrun(self) -> bool:
+        """Return whether only long probes are left of the round, and should not delay the next one."""
+        options = self._job.options
+        # Without `follow`, overlapping rounds could keep the run from ever ending.
+        if options.concurrency <= 1 or not options.follow or self._owes_round or self._unread or self.waiting:
+            return False
+        return monotonic() >= max(self.running.values()) + _OVERRUN_SECONDS
 
     def _end_round(self) -> None:
         if self._failure_count > _LOGGED_COUNT and self._streak.may_log("round"):
@@ -140,6 +154,7 @@ class Probes:
             log.warning("consumer %s: %s; see `redpaxos consumer ls`", self._job.keys.name, problem)
         self._failure_count = 0
         self._is_in_round = False
+        self._overrunning = set(self.running)
         # The interval begins only now, so slow probes cannot fill it.
         self.alarm = alarm(self._job.keys.thread, self._job.options.retry_seconds)
 

@@ -35,6 +35,7 @@ class Receiver:
         self.actor_class: type = getattr(actor, "actor_class", object)
         self.thread_id = 0
         self.last_call: Call | None = None
+        self.failure_count = 0  # How many of its calls have failed since the last success.
         # A mock has no inbox.
         self._inbox: Any = getattr(actor, "actor_inbox", None) if issubclass(type(actor), pykka.ActorRef) else None
         # Whether the actor's own thread may queue its entries. A custom ask() must run, and a custom inbox may block.

@@ -51,7 +51,8 @@ class Worker:
     def __init__(self, switcher, receivers):
         self.options = checked_options(follow=False, can_interrupt=False, concurrency=len(receivers))
         self.receivers = receivers
-        self.job = Job(KEYS, None, self.options, Reply(), Reply(), 1, math.inf, 1000)
+        self.stopped = Reply()
+        self.job = Job(KEYS, None, self.options, self.stopped, Reply(), 1, math.inf, 1000)
         claim = SimpleNamespace(token=1, sure_until=lambda: math.inf)
         self._tenure = membership.Tenure(self.job, claim, AbandonedCalls("books", self.options), Streak("books"))
         self.scheduler = self._tenure.scheduler

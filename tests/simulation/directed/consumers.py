@@ -135,7 +135,7 @@ class _Workers:
 def simulate(seed, script, limits=()):
     """Run a script whose workers use simulated time and threads."""
     run = DirectedSimulation(quiet_plan(seed, ONE_NODE), script)
-    modules = ("abandoned", "membership", "parking", "scheduler", "streaks", "waiting")
+    modules = ("abandoned", "membership", "parking", "probes", "scheduler", "streaks", "waiting")
     stand_ins = (
         *((f"redpaxos.consumers.{module}", "monotonic", lambda: run.world.now) for module in modules),
         ("redpaxos.consumers.pool", "queue", SimpleNamespace(SimpleQueue=partial(VirtualQueue, run.world))),
