@@ -6,6 +6,8 @@ from functools import partial
 from types import SimpleNamespace
 from unittest.mock import patch
 
+from msgspec.structs import replace
+
 from redpaxos.consumers import failures
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.machines.kv.consumers import CLAIMS
@@ -132,9 +134,9 @@ class _Workers:
             check(last_versions, self._calls, self._positions, letters=self._letters, **faults)
 
 
-def simulate(seed, script, limits=()):
+def simulate(seed, script, limits=(), *, link_seconds=0.001):
     """Run a script whose workers use simulated time and threads."""
-    run = DirectedSimulation(quiet_plan(seed, ONE_NODE), script)
+    run = DirectedSimulation(replace(quiet_plan(seed, ONE_NODE), calm_delay_seconds=link_seconds), script)
     modules = ("abandoned", "membership", "parking", "probes", "scheduler", "streaks", "waiting")
     stand_ins = (
         *((f"redpaxos.consumers.{module}", "monotonic", lambda: run.world.now) for module in modules),

@@ -14,7 +14,7 @@ from tests.recipes.simulation import run as run_recipe
 from tests.simulation.answers import run_takeovers
 from tests.simulation.bottlenecks import run_bottleneck
 from tests.simulation.classes.running import run as run_classes
-from tests.simulation.directed import backups, clocks, consumers, erasures, producers, restores
+from tests.simulation.directed import backups, clocks, consumers, crashes, erasures, producers, restores
 from tests.simulation.erasures.running import run as run_erasures
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
@@ -82,6 +82,7 @@ DIRECTED = _by_name(
     Feature(consumers.bad_entries, ("consumers.",)),
     Feature(consumers.changing_workers, ("consumers.",)),
     _directed(consumers.lost_worker, ("consumers.",)),
+    Feature(crashes.hanging_calls, ("consumers.",)),
     _directed(erasures.erasure_lost_during_a_backup, ("admin.backup.",)),
     _directed(erasures.free_pages, (*_WIPES, "actors.storage.")),
     _directed(erasures.recovered_erasure, ("paxos.replica.erasure_barrier",)),

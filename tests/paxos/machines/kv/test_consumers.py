@@ -1,6 +1,16 @@
 """Nodes read a consumer's position from its record and its workers' progress."""
 
-from redpaxos.paxos.machines.kv.consumers import CLAIMS, PROGRESS, RECORD, Progress, Record, Shard, Straggler, shard_of
+from redpaxos.paxos.machines.kv.consumers import (
+    CLAIMS,
+    PROGRESS,
+    RECORD,
+    Progress,
+    Record,
+    Shard,
+    Straggler,
+    Suspect,
+    shard_of,
+)
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.paxos.machines.kv.messages import Put, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
@@ -56,3 +66,11 @@ def test_only_a_present_worker_counts_as_blocked():
     store.execute(encode(Put(f"{CONSUMER_PREFIX}a{CLAIMS}1", b"host:1")))
     store.execute(encode(Put(f"{CONSUMER_PREFIX}a{RECORD}", encode(record))))
     assert [each.blocked_count for each in store.consumers()] == [1]
+
+
+def test_progress_replaces_the_recorded_calls_of_its_own_shards():
+    record = record_of()
+    record.shards[2].owner = 8
+    record.recorded = {1: {11: Suspect(1)}, 2: {12: Suspect(1)}}
+    record.advance(Progress(7, 10, frozenset(range(64)), frozenset(), {}, {0: {10: Suspect(2)}, 2: {13: Suspect(1)}}))
+    assert record.recorded == {0: {10: Suspect(2)}, 2: {12: Suspect(1)}}

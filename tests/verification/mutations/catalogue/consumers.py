@@ -1,4 +1,4 @@
-"""Mutants for named consumers, for each rule of tests/consumers/checker.py and each option of a worker."""
+"""Mutants for named consumers, for each rule of the checkers in tests/consumers/ and each option of a worker."""
 
 from tests.verification.mutations.mutant import Mutant
 
@@ -9,12 +9,16 @@ OPTIONS = "tests/consumers/test_options.py::"
 COMBINED = OPTIONS + "test_failures_and_a_second_worker_lose_and_repeat_nothing"
 LETTERS = "tests/consumers/test_dead_letters.py::"
 MANY = "tests/consumers/test_many_parked.py::"
+SEARCH = "tests/consumers/test_search.py::"
+LONG = "tests/consumers/test_long_calls.py::"
+FEEDS = "tests/consumers/test_feeds.py::"
+PROGRESS = "no single entry delays another stream"
 RETRY = "tests/consumers/test_parking.py::test_a_retried_stream_continues_in_order_and_no_other_repeats"
 
 MUTANTS = (
     Mutant(
         "a consumer commits what it has only fetched",
-        "Tenure._commit",
+        "Feeds.advance",
         "feed.position",
         "feed._fetched_end",
         "every entry is handled",
@@ -51,8 +55,8 @@ MUTANTS = (
     Mutant(
         "a consumer commits past the entries in its backlogs",
         "Tenure._commit",
-        "feed.positions_ahead() | self._backlogs.positions()",
-        "feed.positions_ahead()",
+        "self._backlogs.positions()",
+        "{}",
         "every entry is handled",
         CONCURRENCY + "test_healthy_streams_pass_failing_ones_and_the_next_worker_gets_the_rest",
         "violation of loss",
@@ -69,7 +73,7 @@ MUTANTS = (
     Mutant(
         "a consumer does not count the entries that pass a backlog",
         "Backlogs.finish",
-        "self.uncommitted.add(entry.revision)",
+        "self.uncommitted[entry.revision] = started_at",
         "pass",
         "only a lost worker repeats entries, and only a bounded number",
         CONCURRENCY + "test_a_lost_worker_repeats_little_although_many_entries_have_passed_a_call",
@@ -170,5 +174,109 @@ MUTANTS = (
         "False",
         "a worker makes progress, or reports the limit that stops it",
         MANY + "test_a_blocked_worker_is_reported_until_one_command_frees_it[in a row-None]",
+    ),
+    Mutant(
+        "a consumer commits the entries that pass a failing one only after 1,000",
+        "Tenure._has_passed_backlog",
+        "is_old and",
+        "is_old and self.scheduler.widest_call(now - 1) > 0 and",
+        "a crash repeats only recent work",
+        LONG + "test_entries_that_have_passed_a_failing_one_are_committed[{'concurrency': 1}]",
+    ),
+    Mutant(
+        "a consumer blames an entry for a worker that was ended while it stopped",
+        "rebalance",
+        "owner and owner not in record.leaving",
+        "owner",
+        "only a death is evidence against an entry",
+        SEARCH + "test_a_worker_that_is_ended_while_it_stops_is_no_evidence[{'concurrency': 4}]",
+    ),
+    Mutant(
+        "a consumer makes one call at a time after a loss",
+        "Scheduler.adopt",
+        "min(concurrency, SUSPECT_COUNT)",
+        "1",
+        PROGRESS,
+        SEARCH + "test_recorded_calls_run_concurrently",
+    ),
+    Mutant(
+        "a consumer leaves a suspect alone for its whole call",
+        "Search.evidence",
+        "self._alone = None",
+        "pass",
+        PROGRESS,
+        SEARCH + "test_a_long_suspect_delays_the_other_streams_only_for_its_time_alone",
+    ),
+    Mutant(
+        "a consumer gives a killer all its attempts",
+        "Search.verdict",
+        "min(self._options.attempts + 1, _KILLER_WEIGHT)",
+        "2 * self._options.attempts",
+        "a killer costs at most four deaths",
+        SEARCH + "test_three_killers_cost_three_deaths_each_at_most[{}-10]",
+    ),
+    Mutant(
+        "a consumer parks an entry after one death",
+        "Search.verdict",
+        "min(self._options.attempts + 1, _KILLER_WEIGHT)",
+        "1",
+        "one death parks nothing",
+        SEARCH + "test_one_death_during_a_call_parks_nothing",
+    ),
+    Mutant(
+        "a consumer does not blame an entry that ends its actor",
+        "redpaxos.consumers.scheduler:Scheduler._fail",
+        "call.has_ended_actor and",
+        "False and",
+        "a killer costs at most four deaths",
+        SEARCH + "test_an_entry_that_ends_its_actor_beside_successes_is_parked[{'concurrency': 1}-2]",
+    ),
+    Mutant(
+        "a consumer parks the entries that end their actors during an outage",
+        "Search.note_exit",
+        "self._may_be_outage(first.revision)",
+        "False",
+        "an outage needs no operator",
+        SEARCH + "test_a_handler_that_exits_for_every_entry_recovers_by_itself",
+    ),
+    Mutant(
+        "a consumer awaits all calls of a lost claim",
+        "Worker._prepare_despite_outages",
+        "(self.options.concurrency or 1) - 1",
+        "0",
+        PROGRESS,
+        LONG + "test_a_worker_joins_again_beside_its_long_call_and_does_not_repeat_it[{}]",
+    ),
+    Mutant(
+        "a consumer repeats a call of a lost claim that still runs",
+        "Scheduler.inherit",
+        "self._abandoned.occupy(call)",
+        "pass",
+        "calls for one stream do not overlap",
+        LONG + "test_a_worker_joins_again_beside_its_long_call_and_does_not_repeat_it[{}]",
+    ),
+    Mutant(
+        "a consumer ends a round of retries only with its last call",
+        "Probes.adopt",
+        "self._is_overrun()",
+        "False",
+        PROGRESS,
+        LONG + "test_rounds_of_retries_continue_beside_one_that_hangs[handler]",
+    ),
+    Mutant(
+        "a consumer sends its only feed back for a resumed stream",
+        "Feeds.__init__",
+        "_main_start(record, share)",
+        "0",
+        PROGRESS,
+        FEEDS + "test_new_entries_pass_a_resumed_stream_that_is_still_being_read[skip]",
+    ),
+    Mutant(
+        "a consumer commits a late stream as far as its main feed",
+        "Feeds.advance",
+        "{stream: self.end_of(stream) for stream in self._late_streams}",
+        "dict.fromkeys(self._late_streams, self.main.position)",
+        "every entry is handled",
+        FEEDS + "test_many_resumed_streams_share_one_feed_and_a_stop_repeats_nothing",
     ),
 )
