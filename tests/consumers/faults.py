@@ -1,12 +1,13 @@
 """`python -m tests.consumers.faults 100000`: consume entries while workers, the leader and Redis fail.
 
 Each of the three is killed and frozen, and retention trims right behind the consumer. With an odd seed, the workers
-have all kinds of options, and their handlers fail and hang.
+have all kinds of options, and their handlers fail and hang. With an even one, every other worker is the command.
 """
 
 import asyncio
 import math
 import os
+import re
 import signal
 import sys
 import time
@@ -18,6 +19,7 @@ from itertools import cycle
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
+from urllib.request import ProxyHandler, build_opener
 
 import redpaxos
 import redpaxos.asyncio
@@ -26,9 +28,10 @@ from redpaxos.consumers.failures import is_safe_to_repeat
 from tests.consumers.checker import Call, calls_of, entries_of, problems_of
 from tests.helpers.cluster import LAYOUTS, NODES, Cluster, eventually
 from tests.helpers.parts import Ended, parse_arguments, spans, work_off
-from tests.helpers.servers import RedisServer, freeze
+from tests.helpers.servers import RedisServer, free_port, freeze
 
 TTL_SECONDS = 2
+PROBES = "ready", "live", "metrics"
 STREAMS = [f"order/{number}" for number in range(200)]
 FAULTS = ["kill_worker", "freeze_worker", "stop_worker"] * 2 + [
     "kill_leader",
@@ -48,6 +51,13 @@ KINDS = [
     (False, {"batch": 500, **RECOVERY}),
     (False, {"concurrency": 1, **RECOVERY}),
 ]
+COMMAND = (None, {})
+
+
+def handle_in_command(entry):
+    with open(os.environ["LEDGER"], "ab", buffering=0) as ledger:
+        (call,) = calls_of(entry, time.monotonic(), os.getpid())
+        ledger.write(" ".join(map(str, call)).encode() + b"\n")
 
 
 def work(url, path, is_async, options):
@@ -91,7 +101,7 @@ def work(url, path, is_async, options):
 class Run:
     def __init__(self, held, seed, kinds, layout):
         self.held, self.chance = held, Random(seed)
-        self.kinds, self.running_counts = cycle(kinds), {}
+        self.kinds, self.running_counts, self.ports = cycle(kinds), {}, {}
         directory = Path(held.enter_context(TemporaryDirectory()))
         self.ledger = directory / "calls"
         self.server = held.enter_context(RedisServer())
@@ -100,13 +110,21 @@ class Run:
         self.cluster.start()
         self.client = held.enter_context(redpaxos.connect(self.server.unix_url, cluster="test", timeout=120))
         self.workers = [self.start_worker() for _ in range(3)]
-        self.positions, self.freezes = [], []
+        self.positions, self.freezes, self.stopped = [], [], []
 
     def start_worker(self):
         is_async, options = next(self.kinds)
         arguments = self.server.unix_url, str(self.ledger), is_async, options
         code = f"from tests.consumers.faults import work; work{arguments!r}"
-        worker = start_child([sys.executable, "-c", code], sys.stderr.fileno())
+        command = [sys.executable, "-c", code]
+        port = free_port()
+        if is_async is None:
+            command = ["env", f"LEDGER={self.ledger}", sys.executable, "-m", "redpaxos", "consumer", "run", "billing"]
+            command += ["--handler=tests.consumers.faults:handle_in_command", f"--http=127.0.0.1:{port}"]
+            command += [f"--redis={self.server.unix_url}", "--cluster=test", f"--ttl={TTL_SECONDS}"]
+        worker = start_child(command, sys.stderr.fileno())
+        if is_async is None:
+            self.ports[worker.pid] = port
         self.held.callback(worker.wait)
         self.held.callback(worker.kill)
         self.running_counts[worker.pid] = options.get("concurrency", 1) * options.get("batch", 1)
@@ -133,7 +151,8 @@ class Run:
         self.workers.append(self.start_worker())
 
     def stop_worker(self):
-        self.workers.pop().terminate()
+        self.stopped.append(self.workers.pop())
+        self.stopped[-1].terminate()
         self.workers.append(self.start_worker())
 
     def freeze_worker(self):
@@ -161,6 +180,14 @@ class Run:
         time.sleep(TTL_SECONDS + 1)
         self.server.thaw()
 
+    def check_probes(self):
+        """Check that each running command is ready and live, and that its metrics count its calls."""
+        for pid in self.ports.keys() & {worker.pid for worker in self.workers}:
+            get = build_opener(ProxyHandler({})).open
+            *_, metrics = (get(f"http://127.0.0.1:{self.ports[pid]}/{path}").read() for path in PROBES)
+            count = float(re.search(rb"^redpaxos_worker_calls_total\S* (\S+)", metrics, re.MULTILINE)[1])
+            assert count == sum(call.worker == pid for call in self.calls()), f"the metrics count {count} calls"
+
     def calls(self):
         rows = map(str.split, self.ledger.read_text().splitlines())
         return [Call(float(row[0]), float(row[1]), int(row[2]), row[3], int(row[4])) for row in rows]
@@ -170,7 +197,7 @@ def part(seed, entry_count, layout=NODES):
     batch_count = max(5, math.ceil(entry_count / len(FAULTS) / 1000))  # A smaller backlog is gone before its fault.
     last_version = 5 * batch_count * len(FAULTS)
     with ExitStack() as held:
-        run = Run(held, seed, KINDS if seed % 2 else [(False, {})], layout)
+        run = Run(held, seed, KINDS if seed % 2 else [(False, {}), COMMAND], layout)
         try:
             for fault in run.chance.sample(FAULTS, len(FAULTS)):
                 run.await_workers(run.workers)
@@ -182,12 +209,16 @@ def part(seed, entry_count, layout=NODES):
             run.await_workers(run.workers)
             run.until(lambda status: not status.lag and not status.parked)
             run.until(lambda status: run.client.first_revision() == status.next_revision - 100)
-        except (AssertionError, redpaxos.RedpaxosError) as error:
+            run.check_probes()
+        except (AssertionError, OSError, redpaxos.RedpaxosError) as error:
             return Ended(f"no progress around {fault}: {error!r}", is_wrong=True)
         calls = run.calls()
+        exit_codes = [each.poll() for each in run.workers], [each.wait(120) for each in run.stopped]
     # Four faults lose one worker, and the four outages may each lose all three.
     losses = {"loss_count": 16, "running_count": max(run.running_counts.values()) if seed % 2 else 0}
     problems = problems_of(dict.fromkeys(STREAMS, last_version), calls, run.positions, run.freezes, **losses)
+    if exit_codes != ([None] * len(run.workers), [0] * len(run.stopped)):
+        problems["exit"] = exit_codes
     if len(calls) == last_version * len(STREAMS):
         problems["setup"] = "nothing was repeated, so no fault has hit a busy worker"
     text = f"{len(calls):,} calls for {last_version * len(STREAMS):,} entries under {len(FAULTS)} faults"

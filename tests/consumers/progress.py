@@ -4,6 +4,7 @@ delay    With a free call, no entry waits for more than a few seconds, apart fro
 recency  A success is repeated only if it was among the last of a lost worker.
 overlap  One worker never has two calls for a stream, even after it has joined again.
 deaths   A killer costs few deaths, and no entry is parked as one without that much evidence.
+status   Every entry below a reported position is done.
 """
 
 import math
@@ -53,6 +54,8 @@ class History:
     # By revision: from when on the entry can succeed. It is absent if an operator must act first.
     due_at: dict[int, float] = field(default_factory=dict)
     skipped_at: dict[int, float] = field(default_factory=dict)
+    # A time, and the position that the status has reported by then: for each parked stream, and for all others.
+    statuses: list[tuple[float, dict[str, int], int]] = field(default_factory=list)
 
     def running_at(self, loss):
         own = (each for each in self.attempts if each.worker == loss.worker)
@@ -66,6 +69,7 @@ def problems_of(history, now, *, attempts, parked_killers):
         "recency": _old_repeats(history),
         "overlap": _overlaps(history),
         "deaths": _wrong_deaths(history, attempts, parked_killers),
+        "status": _early_positions(history),
     }
     return {kind: example for kind, examples in found.items() if (example := next(examples, None))}
 
@@ -146,6 +150,17 @@ def _overlaps(history):
         yield from (
             f"{later} has begun during {each}" for each, later in pairwise(own.values()) if later.began < each.ended
         )
+
+
+def _early_positions(history):
+    done_at = dict(history.skipped_at)
+    for each in history.attempts:
+        if each.is_success:
+            done_at.setdefault(each.revision, each.ended)
+    for time, parked, position in history.statuses:
+        for revision, stream in history.streams.items():
+            if revision < parked.get(stream, position) and done_at.get(revision, math.inf) > time:
+                yield f"revision {revision} is not done at {time:.1f}, but the status has passed it"
 
 
 def _wrong_deaths(history, attempts, parked_killers):

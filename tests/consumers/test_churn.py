@@ -16,6 +16,7 @@ SMALL_LIMITS = {
     "consumers.membership.COMMIT_COUNT": 20,
     "consumers.backlogs.WAITING_BYTES": 20_000,
     "consumers.backlogs._PAUSED_COUNT": 5,
+    "consumers.feeds._NEAR_COUNT": 3,
     "consumers.parking.CROWDED_COUNT": 2,
     "consumers.parking._STREAMS_PER_SECOND": 20,
     "consumers.shares.STRAGGLER_COUNT": 5,

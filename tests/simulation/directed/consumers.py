@@ -20,6 +20,7 @@ from tests.simulation.virtual_threads import VirtualQueue
 _NAME = "billing"
 _TIME_LIMIT_SECONDS = 1.0
 _SLOW_SECONDS = 2.5
+_LATE_FEEDS = ("redpaxos.consumers.feeds", "_NEAR_COUNT", 2)
 # With these limits, a few streams are held, refused, and taken for an outage.
 _SMALL_LIMITS = (
     ("redpaxos.consumers.parking", "CROWDED_COUNT", 2),
@@ -27,6 +28,7 @@ _SMALL_LIMITS = (
     ("redpaxos.consumers.parking", "_STREAMS_PER_SECOND", 2),
     ("redpaxos.consumers.shares", "STRAGGLER_COUNT", 3),
     ("redpaxos.consumers.streaks", "_OUTAGE_COUNT", 3),
+    _LATE_FEEDS,
 )
 
 
@@ -151,7 +153,7 @@ def simulate(seed, script, limits=(), *, link_seconds=0.001):
 
 def changing_workers(seed):
     """Workers with random options join and stop, while an operator resumes streams and may rewind the consumer."""
-    return simulate(seed, _change_workers)
+    return simulate(seed, _change_workers, (_LATE_FEEDS,))
 
 
 def _change_workers(run, client):

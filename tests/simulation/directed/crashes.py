@@ -104,6 +104,8 @@ class _Worker:
 
     def _make(self, call):
         began = self._world.now
+        revisions = [each.revision for each in call.entries]
+        assert revisions == sorted(set(revisions))[: self._service.options.batch or 1], "violation of call"
         attempts = [Attempt(self.number, each.stream, each.revision, began) for each in call.entries]
         self._service.history.attempts += attempts
         error = None
@@ -182,6 +184,9 @@ class _Service:
         while self.run.world.now < end:
             self.publish(stream=self.run.rng.choice(("", "", "customer/1", "customer/2")))
             self.run.sleep(self.run.rng.uniform(0.3, 0.9))
+        status = self._consumer.status()
+        parked = {each.stream: each.revision for each in status.parked}
+        self.history.statuses.append((self.run.world.now, parked, len(self.kinds) + 1 - status.lag))
 
     # ---- what can happen ---------------------------------------------------------------------------------------------
 
