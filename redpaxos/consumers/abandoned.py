@@ -4,7 +4,7 @@ from collections.abc import Collection
 from time import monotonic
 
 from redpaxos.consumers.calls import Call, EndedCalls
-from redpaxos.consumers.failures import ABANDONED, log, log_failure, place_of
+from redpaxos.consumers.failures import ABANDONED, AbandonedCallError, abandoned_after, log, log_failure, place_of
 from redpaxos.consumers.job import Options
 from redpaxos.consumers.shares import position_of
 from redpaxos.paxos.machines.kv.consumers import Record, Straggler
@@ -31,6 +31,7 @@ class AbandonedCalls:
         self.occupied: dict[str, Call] = {}
         # By the stream and first revision of each uncommitted late success: where that stream continues.
         self.successes: dict[tuple[str, int], int] = {}
+        self._refused: dict[Entry, Call] = {}  # The entries at which streams are parked for another entry's call.
         self._name = name
         self._options = options
         self._was_stuck = False
@@ -79,8 +80,19 @@ class AbandonedCalls:
             if self.occupied.get(entry.stream) is call:
                 del self.occupied[entry.stream]
 
+    def refuse(self, entry: Entry) -> AbandonedCallError | None:
+        """Return the error with which to park an entry instead of calling it, if an abandoned call has its stream."""
+        call = self.occupied.get(entry.stream)
+        if call is None or not call.is_abandoned:
+            return None
+        if all(each.revision != entry.revision for each in call.entries):
+            self._refused[entry] = call
+        return abandoned_after(self._options.limit_seconds)
+
     def end(self, call: Call) -> None:
         """Note the late outcome of a call."""
+        refused = [entry for entry, each in self._refused.items() if each is call]
+        self._refused = {entry: each for entry, each in self._refused.items() if each is not call}
         what = f"the abandoned call for {place_of(call.entries[0])}"
         if call.error is not None:
             what += f" has failed, so `redpaxos consumer retry {self._name}` can repeat it"
@@ -89,6 +101,7 @@ class AbandonedCalls:
             firsts: dict[str, int] = {}
             for entry in call.entries:
                 self.successes[entry.stream, firsts.setdefault(entry.stream, entry.revision)] = entry.revision + 1
+            self.successes |= {(entry.stream, entry.revision): entry.revision for entry in refused}
             log.info("consumer %s: %s has succeeded", self._name, what)
         else:
             log.warning("consumer %s: %s has succeeded, which counts only with retry_parked", self._name, what)

@@ -109,7 +109,7 @@ class Backlogs:
     def start(self, first: Entry, size: int, end: float = math.inf, excluded: Container[str] = ()) -> list[Entry]:
         """Return up to `size` entries in log order, given that of peek() or the first retry. Their backlogs run.
 
-        A batch ends before the revision `end`, and before a fresh entry of an `excluded` stream.
+        A batch ends before the revision `end`, and before an entry of an `excluded` stream.
         """
         fresh = self.fresh
         due = self._due
@@ -223,7 +223,9 @@ class Backlogs:
         self, fresh: deque[Entry], due: _Heap, size: int, end: float, excluded: Container[str], *, first: Entry
     ) -> list[Entry]:
         entries = [] if first.stream in self.open else self.start(first, 1)
-        while due and len(entries) < size and due[0][0] < end and due[0][0] not in self._failed:
+        while due and len(entries) < size and due[0][0] < end:
+            if due[0][0] in self._failed or due[0][1] in excluded:
+                break
             _, stream = heappop(due)
             entries.append(self.open[stream])
             waiting = takewhile(lambda entry: entry.revision < end, self._waiting.get(stream, ()))

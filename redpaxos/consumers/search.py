@@ -8,7 +8,8 @@ next call runs *alone*: it waits for the other calls, and they wait for it, each
 - A suspect that outlasts its time alone is *slow*. After the next death, it starts later than the other suspects, and
   apart from other slow ones. That keeps most deaths from counting against an innocent long call.
 - During an outage, every entry may end its actor. So a worker passes over such a suspect until another entry has
-  succeeded, and only an exit after that makes a killer. With nothing else to call, it tries the suspects in rotation.
+  succeeded, and only an exit after that makes a killer. The other entries also get some seconds to end an actor first,
+  because a handler may ignore some entries. With nothing else to call, the worker tries the suspects in rotation.
 """
 
 import math
@@ -30,8 +31,8 @@ SUSPECT_COUNT = 200
 _KILLER_WEIGHT = 3
 # How long a call may delay a slow suspect, or one that waits for a success.
 _APART_SECONDS = 60.0
-# Without a success, a suspect waits for a second for each actor that it has ended, up to this time.
-_EXIT_PAUSE_SECONDS = 10.0
+# A suspect that has ended an actor waits for this long, or for a second for each such end while nothing succeeds.
+_EXIT_PAUSE_SECONDS = 3.0
 _INNOCENT = Suspect()
 
 
@@ -48,6 +49,7 @@ class Search:
         self._known_at: dict[int, float] = {}  # When this worker has learned of each suspect.
         self._succeeded_at = -math.inf  # The latest start of a successful call.
         self._changes: dict[Entry, Suspect] = {}  # For the next commit. _INNOCENT removes a suspect.
+        self._unblamed_shards: set[int] = set()  # Those of a batch that has ended its actor, and is too large to blame.
         self._is_announced = False
 
     # ---- starting calls ----------------------------------------------------------------------------------------------
@@ -74,9 +76,11 @@ class Search:
         # Without concurrency, an entry first gets its attempts in log order, like one that fails.
         may_be_passed = self._options.concurrency or suspect.exit_count >= self._options.attempts
         if may_be_passed and self._may_be_outage(revision):
-            counts = (self._exit_count(each.revision) for each in waiting)
-            is_next = all(count >= suspect.exit_count for count in counts if count)
-            return bool(recent) or not is_next or waited_seconds < min(suspect.exit_count, _EXIT_PAUSE_SECONDS)
+            if recent or waited_seconds < min(suspect.exit_count, _EXIT_PAUSE_SECONDS):
+                return True
+            return any(0 < self._exit_count(each.revision) < suspect.exit_count for each in waiting)
+        if may_be_passed and suspect.exit_count:
+            return waited_seconds < _EXIT_PAUSE_SECONDS
         if suspect.is_slow and self._options.concurrency > 1:
             return waited_seconds < ALONE_SECONDS or any(self._is_slow(call.entries[0]) for call in recent)
         return False
@@ -104,19 +108,20 @@ class Search:
 
     # ---- outcomes ----------------------------------------------------------------------------------------------------
 
-    def note_success(self, call: Call) -> bool:
-        """Note a successful call. Return whether that needs a commit, after which waiting suspects may start."""
-        was_waiting = self.awaits_success
+    def note_success(self, call: Call) -> None:
+        """Note a successful call."""
         if call.cause is None:
             self._succeeded_at = max(self._succeeded_at, call.started_at)
         self.clear(call.entries[0])
-        return was_waiting
 
     def note_exit(self, call: Call) -> KillerError | None:
         """Blame the entries of a call that has ended its actor. Return the error with which to park a killer."""
         first = call.entries[0]
         what = "the call for" if len(call.entries) == 1 else f"a batch of {len(call.entries)} from"
         log.error("consumer %s: %s %s has ended its actor", self._name, what, place_of(first))
+        if len(call.entries) > SUSPECT_COUNT:  # After a loss, the next batches are smaller.
+            self._unblamed_shards.update(shard_of(entry.stream) for entry in call.entries)
+            return None
         exit_count = self._exit_count(first.revision)
         is_killer = exit_count > 0 and not self._may_be_outage(first.revision)
         for entry in call.entries:
@@ -151,6 +156,9 @@ class Search:
 
     def store(self, record: Record) -> None:
         """Put the changes into a record with exact positions, and remove the suspects that it has passed."""
+        for number in self._unblamed_shards:
+            if record.shards[number].owner == self._token:
+                record.shards[number].lost_owner = self._token
         for entry, suspect in self._changes.items():
             number = shard_of(entry.stream)
             if record.shards[number].owner == self._token:

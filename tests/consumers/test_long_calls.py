@@ -4,6 +4,8 @@ import pytest
 
 from redpaxos.consumers import failures, membership, probes
 from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.consumers.losses import Losses
+from redpaxos.consumers.recording import Recording
 from redpaxos.consumers.worker import Worker
 from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
@@ -93,6 +95,23 @@ def test_a_call_that_is_abandoned_after_its_claim_parks_its_stream(workers, clie
     eventually(lambda: handle.hung_count == 2)
 
 
+def test_such_a_call_parks_its_stream_at_an_earlier_entry_too_until_it_succeeds(workers, client, released, monkeypatch):
+    def handle(entry):
+        if entry.revision == 2 and not released.is_set():
+            end_claims(client)
+            released.wait()
+
+    monkeypatch.setattr(membership, "_COMMIT_SECONDS", 3600)
+    workers.append(1, 3)
+    worker = workers.start(handle, concurrency=2, time_limit=1, retry_parked=3600)
+    workers.until(lambda status: status.parked)
+    assert [each.revision for each in workers.status().parked] == [1]
+    released.set()
+    eventually(lambda: workers.calls[-1].version == 3)
+    workers.stop(worker)
+    workers.check(loss_count=1)
+
+
 def test_a_worker_without_a_free_call_is_no_member_until_it_has_one(workers, client, released, monkeypatch):
     created = []
     monkeypatch.setattr(Worker, "prepare", lambda self, real=Worker.prepare: (created.append(self), real(self))[1])
@@ -134,7 +153,12 @@ def test_rounds_of_retries_continue_beside_one_that_hangs(workers, released, mon
     assert hang.hung_count == 1
 
 
-def test_a_long_batch_over_many_shards_does_not_stop_their_other_streams_when_a_worker_joins(workers, released):
+@pytest.mark.parametrize("is_recorded", [False, True])
+def test_a_long_batch_over_many_shards_does_not_stop_their_other_streams_when_a_worker_joins(
+    workers, client, released, monkeypatch, is_recorded
+):
+    monkeypatch.setattr(Losses, "may_have_killed", lambda *_: is_recorded)
+    monkeypatch.setattr(Recording, "is_active", is_recorded)
     handle = Hanging(released)
     workers.append(300)
     workers.start(handle, concurrency=2, batch=300)
@@ -142,5 +166,5 @@ def test_a_long_batch_over_many_shards_does_not_stop_their_other_streams_when_a_
     workers.start()
     workers.until(lambda status: len(status.workers) == 2)
     for count in (1, 2):  # By the second, the first worker knows that it has too many shards.
-        workers.client.append_to_streams({f"new/{count}/{number}": [0] for number in range(30)})
+        client.append_to_streams({f"new/{count}/{number}": [0] for number in range(30)})
         eventually(lambda count=count: len(workers.calls) == 30 * count)

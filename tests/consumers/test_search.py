@@ -11,7 +11,7 @@ import pykka
 import pytest
 
 import redpaxos.asyncio
-from redpaxos.consumers import search
+from redpaxos.consumers import scheduler, search
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.paxos.machines.kv.consumers import CLAIMS, Record, Shard, Suspect, shard_of
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
@@ -205,6 +205,30 @@ def test_a_handler_that_exits_for_every_entry_recovers_by_itself(workers):
     assert sorted(called) == [1, 1, 3, 3]
     workers.drain()
     workers.check()
+
+
+@pytest.mark.usefixtures("_short_exit_pauses")
+def test_an_entry_that_the_handler_ignores_does_not_prove_that_an_outage_is_over(workers, monkeypatch):
+    monkeypatch.setattr(search, "_EXIT_PAUSE_SECONDS", SECONDS)
+    workers.append(12)
+    for _ in range(6):
+        assert run_actor(workers, lambda entry: entry.revision % 2 and sys.exit(), concurrency=1)
+    assert parked(workers) == []
+
+
+@pytest.mark.usefixtures("_short_exit_pauses")
+def test_a_large_batch_that_ends_its_actor_makes_few_suspects(workers, monkeypatch):
+    def handle(batch):
+        sizes.append(len(batch))
+        if any(entry.revision == 25 for entry in batch):
+            sys.exit()
+
+    for module in (search, scheduler):
+        monkeypatch.setattr(module, "SUSPECT_COUNT", 10)
+    sizes = []
+    workers.append(100)
+    assert [run_actor(workers, handle, batch=100) for _ in range(4)] == [True, True, True, False]
+    assert (parked(workers), sizes.count(1)) == ([25], 10)
 
 
 @pytest.mark.usefixtures("_short_exit_pauses")
