@@ -17,6 +17,7 @@ from redpaxos.paxos.machines.kv.consumers import CLAIMS, Record, Shard, Suspect,
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.consumers.checker import entries_of
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
+from tests.helpers.cluster import eventually
 
 
 def end_claims(client):
@@ -111,7 +112,7 @@ def test_a_long_suspect_delays_the_other_streams_only_for_its_time_alone(workers
     number = shard_of("order/0")
     store(client, suspects={number: {1: Suspect(death_count=1)}})
     workers.start(lambda entry: entry.revision == 1 and released.wait(), concurrency=4)
-    workers.until(lambda _: len(workers.calls) == 19)
+    eventually(lambda: len(workers.calls) == 19, 20)
     assert record_of(client).recorded[number][1] == Suspect(death_count=2, is_slow=True)
 
 
@@ -123,7 +124,7 @@ def test_recorded_calls_run_concurrently(workers, client):
 
     def handle(entry):
         assert entry.revision in record_of(client).recorded[shard_of(entry.stream)]
-        together.wait(SECONDS)
+        together.wait(20)
 
     workers.drain(handle, concurrency=4, fail_fast=True)
     assert not any(shard.calling for shard in record_of(client).shards)
