@@ -48,7 +48,8 @@ def test_a_node_that_has_missed_trimmed_slots_gets_every_last_version(window_sec
 @pytest.mark.slow
 @pytest.mark.timeout(120)  # Mutants get 30 seconds by default, which a busy machine exceeds.
 def test_reads_span_the_buffer_and_the_database_during_trims_and_crashes() -> None:
-    counts = counts_of(map(plan_on_disk, range(8)))
+    # In few plans does a read by prefix begin in the database and end in the buffer. It does in the last three.
+    counts = counts_of(map(plan_on_disk, (*range(5), 14, 21, 22)))
     assert min(counts["select answered"], counts["streams trimmed in part"]) > 0
 
 

@@ -18,7 +18,7 @@ from redpaxos.paxos.slots.reading import entries_from
 from redpaxos.paxos.slots.rewriting import compacted, without_values
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.formats import RELEASE, Releases
-from redpaxos.paxos.storage.records import Horizon, Learned, Purged, Removed, Repaired, Truncated
+from redpaxos.paxos.storage.records import Horizon, Learned, Purged, ReducedThrough, Removed, Repaired, Truncated
 from redpaxos.paxos.values import Append, Command, Entry, Part, Tick
 from redpaxos.storage import database
 from redpaxos.storage.base import StoreDamagedError
@@ -153,8 +153,10 @@ def test_no_read_of_the_log_writes_to_the_database(path):
             log.write(append("s/1"), append("s/2"))
             log.check("s/1")
             assert list(entries_from(LOG, 1, PAGE, store)) == log.entries
-            assert (store.truncated(LOG), store.next_group("")) == (0, LOG)
+            assert (store.truncated(LOG), store.reduced_end(LOG), store.next_group("")) == (0, 0, LOG)
         assert store.checked.owner == owner
+        store.write([ReducedThrough(LOG, 2)], sync=False)
+        assert store.reduced_end(LOG) == 2
 
 
 @pytest.mark.parametrize("kind_of_slot", LARGE_SLOTS)
