@@ -70,7 +70,8 @@ class Node:
         return [one.entries[0] for one in self.receive(Submit(commands, 1, 1), "c") if isinstance(one, Outcome)]
 
     def wait(self, days=0):
-        self.context.time.milliseconds += int(days * DAY)
+        """Let these days pass, or else the pause between two trims."""
+        self.context.time.milliseconds += int(days * DAY) or 10_000
         # The first check asks the other nodes, and the second one counts their votes.
         for _ in range(20):
             said = self.receive(Expired(HEARTBEAT))

@@ -13,6 +13,7 @@ from redpaxos.paxos.messages.wire import AskReport, Echo, Report
 from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import PeerStore
+from redpaxos.paxos.values import Command
 from tests.helpers.node_context import MEMBERS
 from tests.paxos.requests.retention_node import DAY, command, leading, report
 
@@ -236,13 +237,64 @@ def test_trims_are_logged_once_a_minute_and_at_the_end_of_the_term():
         leader.run(1)
     assert len(leader.logged) == 2
     leader.node.receive(StepDown())
-    assert leader.logged[2:] == ["trims the entries before revision 105, because retention_entries is 2 on p1"]
+    first = leader.node.replica.horizon.first_revision
+    assert first > 95
+    assert leader.logged[2:] == [f"trims the entries before revision {first}, because retention_entries is 2 on p1"]
+
+
+def seconds_with_trims(leader, load, count=35):
+    """Propose `load(second)` in each second. Return the seconds in which the horizon advances."""
+    found = []
+    for second in range(count):
+        before = leader.node.replica.horizon
+        for each in load(second):
+            leader.node.propose(each)
+        leader.run(1)
+        if leader.node.replica.horizon != before:
+            found.append(second)
+    return found
+
+
+def test_a_small_excess_is_trimmed_immediately_and_then_every_ten_seconds():
+    leader = agreeing()
+    assert seconds_with_trims(leader, lambda second: [command(f"more-{second}")]) == [1, 11, 21, 31]
+    assert leader.asked.count(PROPOSERS) == 8, "the leader does not poll during a pause"
+
+
+def test_the_last_excess_is_trimmed_although_nothing_follows_it():
+    leader = agreeing()
+    assert seconds_with_trims(leader, lambda second: [command("last")] * (second == 3)) == [1, 11]
+    assert seconds_with_trims(leader, lambda second: [command("after a quiet time")] * (second == 0)) == [1]
+
+
+@pytest.mark.parametrize(("count", "size"), [(1, 300_000), (30, 10_000)], ids=["large values", "many values"])
+def test_a_heavy_load_is_trimmed_every_second(count, size):
+    def load(second):
+        return [Command(f"{second}-{number}", b"1" * size) for number in range(count)]
+
+    assert seconds_with_trims(agreeing(), load, 8)[-5:] == [3, 4, 5, 6, 7]
+
+
+@pytest.mark.parametrize(("page_bytes", "is_paused"), [(100_000, True), (100, False)])
+def test_expired_ids_wait_for_the_pause_only_if_they_are_few(page_bytes, is_paused):
+    leader = Leader(duplicate_window_days=8 / (24 * 60 * 60), page_bytes=page_bytes)
+    leader.others |= dict.fromkeys(MEMBERS, report(leader.node.context.settings))
+    for second in range(6):
+        for number in range(3):
+            leader.node.propose(command(f"{second}-{number}"))
+        leader.run(1)
+    leader.node.receive(TrimLog(7, leader.node.replica.next_revision, False), "c")
+    seconds = seconds_with_trims(leader, lambda _: [])
+    assert leader.node.replica.horizon.first_id_revision == leader.node.replica.next_revision
+    assert (seconds == [1, 11]) == is_paused
 
 
 def test_a_trim_in_flight_is_not_proposed_again():
-    retention = agreeing().node.roles.role(Retention)
+    node = agreeing().node
+    retention = node.roles.role(Retention)
     said = []
-    for _ in range(50):
+    for _ in range(200):
+        node.context.time.milliseconds += 100
         said += retention.handle("p1", Expired(HEARTBEAT)).send_local
         for name in MEMBERS:
             retention.handle(name, proposer(retention_entries=2))
