@@ -6,7 +6,7 @@ A warning never shows a value, because that may be a secret.
 import logging
 import os
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 
 from redpaxos.paxos.aliases import ALIASES
 from redpaxos.support.text import printable
@@ -44,11 +44,15 @@ def warn_of_unknown_variables() -> None:
             _log.warning("%s", _warning(variable, ()))
 
 
-def command_line_warnings(command_options: Collection[str]) -> list[str]:
+def command_line_warnings(command_variables: Iterable[str]) -> list[str]:
     """Return a warning for each unknown variable, and mark those variables as reported.
 
-    `command_options` names the variables that set options of individual commands. The names omit the prefix.
+    `command_variables` yields the variables that set options of individual commands, without the prefix. It imports
+    every command, so it is read only if necessary.
     """
+    if not _unknown_variables():
+        return []
+    command_options = set(command_variables)
     unknown = [variable for variable in _unknown_variables() if variable.removeprefix(_PREFIX) not in command_options]
     _reported.update(unknown)
     return [_warning(variable, command_options) for variable in unknown]

@@ -21,6 +21,11 @@ if HAS_DISK_STORES:
 
     _FULL_SYNC = getattr(fcntl, "F_FULLFSYNC", None)
 
+PIECE_BYTES = 64 * 1024
+"""A whole file is read or written in pieces of this size. After freeing a large buffer, glibc keeps twice as much."""
+# Without readahead each read waits for the disk, so one read covers this many pieces.
+_PIECE_COUNT = 128
+
 # The upper bounds of the histogram's buckets, in seconds.
 SYNC_BUCKETS = (0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0)
 # The median covers the syncs within this time window, up to a maximum count.
@@ -163,7 +168,9 @@ def cache_in_small_pages(descriptor: int, size: int) -> None:
         for advice in (os.POSIX_FADV_DONTNEED, os.POSIX_FADV_RANDOM):
             with contextlib.suppress(OSError):
                 os.posix_fadvise(descriptor, 0, size, advice)
-        os.pread(descriptor, size, 0)
+        pieces = [bytearray(PIECE_BYTES)] * _PIECE_COUNT
+        for offset in range(0, size, _PIECE_COUNT * PIECE_BYTES):
+            os.preadv(descriptor, pieces, offset)
 
 
 def sync_entries(directory: Path) -> None:

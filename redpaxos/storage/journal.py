@@ -29,7 +29,7 @@ from struct import Struct
 from typing import NamedTuple
 
 from redpaxos.storage.error_messages import as_storage_error, damaged, incomplete
-from redpaxos.storage.files import cache_in_small_pages, move_durably, private, sync_content
+from redpaxos.storage.files import PIECE_BYTES, cache_in_small_pages, move_durably, private, sync_content
 
 SECTOR_BYTES = 512
 JOURNAL_BYTES = 8 * 1024 * 1024
@@ -137,9 +137,7 @@ class Journal:
     def clear(self, number: int) -> None:
         """Overwrite all frames with zeros. The database must have all writes up to this last number on disk."""
         self.skip(number)
-        size = self.size - SECTOR_BYTES
-        if os.pwrite(self._descriptor, bytes(size), SECTOR_BYTES) != size:
-            raise OSError("the journal was not cleared")
+        _write_zeros(self._descriptor, SECTOR_BYTES, self.size)
         sync_content(self._descriptor)
         cache_in_small_pages(self._descriptor, self.size)
 
@@ -154,8 +152,15 @@ def create_journal(path: Path, store_id: str, size: int) -> None:
     with private(fresh).open("wb") as file:
         # Write the zeros explicitly. The first write to a block that is only reserved changes the file's block map,
         # which a sync would also have to write.
-        file.write(_top(store_id, size, secrets.token_bytes(_NONCE_BYTES)).ljust(size, b"\0"))
+        _write_zeros(file.fileno(), 0, size)
+        file.write(_top(store_id, size, secrets.token_bytes(_NONCE_BYTES)))
     move_durably(fresh, path)
+
+
+def _write_zeros(descriptor: int, begin: int, end: int) -> None:
+    """Overwrite a range of a file. After a short write, the next one continues or raises the cause."""
+    while begin < end:
+        begin += os.pwrite(descriptor, bytes(min(PIECE_BYTES, end - begin)), begin)
 
 
 def read_journal(path: Path, store_id: str, applied: int) -> tuple[list[Frame], int]:

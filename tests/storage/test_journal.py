@@ -1,11 +1,12 @@
 """Which frames of a journal are accepted when it is read."""
 
+import tracemalloc
 from pathlib import Path
 
 import pytest
 
 from redpaxos.storage.base import StoreDamagedError
-from redpaxos.storage.journal import SECTOR_BYTES, Journal, create_journal, read_journal
+from redpaxos.storage.journal import JOURNAL_BYTES, SECTOR_BYTES, Journal, create_journal, read_journal
 from tests.storage.crashes import storage_mutants
 
 STORE = "5" * 32
@@ -151,3 +152,20 @@ def test_a_journal_takes_a_payload_that_just_fits(path: Path, used_count: int) -
     room = (SECTOR_COUNT - 1 - used_count) * SECTOR_BYTES - 32
     assert not journal.append(used_count + 1, bytes(room + 1))
     assert journal.append(used_count + 1, bytes(room))
+
+
+def test_creating_opening_and_clearing_a_journal_need_no_buffer_of_its_size(tmp_path: Path) -> None:
+    path = tmp_path / "frames"
+    tracemalloc.start()
+    try:
+        create_journal(path, STORE, JOURNAL_BYTES + SECTOR_BYTES)
+        journal = Journal.begin(path, STORE, 0)
+        for number in range(1, 81):
+            assert journal.append(number, b"x" * 100_000)
+        journal.clear(80)
+        journal.close()
+        _, peak_bytes = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert peak_bytes < JOURNAL_BYTES / 8
+    assert path.read_bytes()[SECTOR_BYTES:] == bytes(JOURNAL_BYTES)
