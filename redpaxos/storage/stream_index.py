@@ -72,6 +72,14 @@ class _Map:
                 return number
         return 0
 
+    def count_with(self, new_count: int) -> int:
+        """Return a lower bound for the number of keys, if this many of the table's keys are in no file.
+
+        A key may be in every file, so only the oldest counts. It is several times as large as the others.
+        """
+        oldest_count = self.files.sources[-1].count if self.files.sources else 0
+        return max(oldest_count + new_count, len(self._table))
+
     def put(self, items: Sequence[tuple[str, int]]) -> None:
         """Add the items of one slot."""
         new_hasher = self._new_hasher
@@ -117,6 +125,8 @@ class StreamIndex:
         self.slot_sum = 0
         self._last_slot = 0
         self._last_revision = 0
+        # The number of streams whose first entries are in the table of the heads.
+        self._new_count = 0
 
     def open_files(
         self, first_revision: int, purged_slot: int, end_slot: int, has_last_run: Callable[[Coverage], bool]
@@ -143,6 +153,11 @@ class StreamIndex:
         """Return whether the log has never had an entry in a stream."""
         return not self._last_revision and not self.has_files
 
+    @property
+    def count(self) -> int:
+        """About how many streams there are. The estimate is never too high."""
+        return self._heads.count_with(self._new_count)
+
     def revision_of(self, stream: str, version: int) -> int:
         """Return the revision of this version. If the entry is trimmed, the result may be 0."""
         return self._positions.get(f"{version} {stream}")
@@ -155,6 +170,7 @@ class StreamIndex:
         self._are_names_due = self.names.add(runs, self._heads.first_table_revision)
         if slot >= self._heads.first_table_slot:
             self._heads.put([(run.stream, run.version + run.count - 1) for run in runs])
+            self._new_count += [run.version for run in runs].count(1)
         if slot >= self._positions.first_table_slot:
             positions = [
                 (f"{run.version + i} {run.stream}", run.revision + i) for run in runs for i in range(run.count)
@@ -165,6 +181,8 @@ class StreamIndex:
         """Start writing full tables to files in the background, and drop trimmed positions. This never blocks."""
         if self._last_revision or self.has_files:
             self._heads.maintain(1, self._last_revision, self._last_slot, self.slot_sum)
+            if self._heads.first_table_revision > self._last_revision:
+                self._new_count = 0
             self._positions.maintain(first_revision, self._last_revision, self._last_slot, self.slot_sum)
             if self._are_names_due:
                 self.maintain_names(first_revision)

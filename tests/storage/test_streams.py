@@ -112,12 +112,20 @@ def test_opening_loads_only_the_slots_that_the_files_lack(log, path, open_store)
     assert_has(again, 75)
 
 
+def test_the_count_of_streams_is_a_close_lower_bound_also_after_a_kill(log, path, open_store):
+    for slot in range(150):
+        fill(log, [slot])
+        settle(log)
+        assert 0.7 * (slot + 2) <= log.stream_count <= slot + 2
+    assert open_store(killed(path)).stream_count == log.stream_count
+
+
 def test_merges_keep_one_head_for_each_stream(log, path):
     for slot in range(200):
         notes = encode_notes([Run("only", slot + 1, slot + 1, 1, 0, 0)], ())
         log.write([Learned(LOG, slot, ballot(1), b"v", slot + 1, 1, (), notes)], sync=False)
         settle(log)
-    assert log.last_version("only") == 200
+    assert (log.last_version("only"), log.stream_count) == (200, 1)
     assert sum(file.stat().st_size for file in files_of(path, "heads")) < 300
 
 
