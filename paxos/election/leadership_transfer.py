@@ -2,7 +2,8 @@
 
 A client can request a transfer, and a leader starts one before it shuts down.
 1. The leader asks whether the transferee is ready, and keeps proposing meanwhile. The transferee is ready once it has
-   learned what is chosen and can reach a quorum.
+   learned what is chosen and can reach a quorum. It may lack copies of the proposals without an id that were published
+   earlier. Those are not retried, so the leader first commits them, in up to half of the remaining time.
 2. The leader pauses proposing until everything in flight is chosen. Then it instructs the transferee to campaign.
 3. If the transferee does not appear as leader within an election timeout, the old leader resumes.
 
@@ -20,7 +21,7 @@ A *tick* is one expiry of the transfer's timer, which fires twice per heartbeat.
 """
 
 from collections import OrderedDict
-from typing import assert_never, get_args
+from typing import Protocol, assert_never, get_args
 
 from msgspec import Struct
 
@@ -69,6 +70,17 @@ _ANSWER_COUNT = 100
 _SEARCH_HEARTBEATS = 20
 
 
+class Copies(Protocol):
+    """The leader's copies of proposals without an id (paxos/requests/anonymous_copies.py)."""
+
+    last_number: int
+    last_checksum: int
+
+    def is_waiting_through(self, number: int) -> bool:
+        """Return whether a copy with this number or a lower one is still pending."""
+        ...
+
+
 class NotTransferring(Struct):
     """No transfer is in progress."""
 
@@ -80,6 +92,9 @@ class AwaitingReady(Struct):
     transferee: str
     # Ticks of the timer until the leader gives up.
     ticks_left: int
+    # From the first `Ready` on: the leader's newest copy then, and the `ticks_left` at which it stops waiting for it.
+    awaited_number: int | None = None
+    spare_ticks: int = 0
 
 
 class ProposingPaused(Struct):
@@ -96,13 +111,16 @@ class LeadershipTransfer:
 
     handles = get_args(LeadershipTransferMessage)
 
-    def __init__(self, context: NodeContext, proposer: LogProposer, classes: ClassSupport | None = None) -> None:
+    def __init__(
+        self, context: NodeContext, proposer: LogProposer, copies: Copies, classes: ClassSupport | None = None
+    ) -> None:
         self._node = context.node
         self._members = context.quorum.members
         self._priority = context.priority
         # A client's request carries the incarnation that it is meant for.
         self._incarnation = context.incarnation
         self._proposer = proposer
+        self._copies = copies
         self._classes = classes
         self._is_hung = False
         # How many heartbeats in a row this leader has been hung, or has had a broken class.
@@ -239,6 +257,10 @@ class LeadershipTransfer:
             return NOTHING
         if message.priority == 0:
             return self._end(OutcomeKind.REJECTED, f"{source} has priority 0, so it never leads")
+        was_idle = isinstance(self.phase, NotTransferring)
+        if not self._is_hung and self._awaits_copies(source):
+            # Each tick asks again, and so brings another `Ready`.
+            return Effects(timers=(self._timer,)) if was_idle else NOTHING
         self.phase = ProposingPaused(source, self._take_over_ticks, is_take_over_sent=self._is_hung)
         pause = Effects(
             timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot), PauseProposing(source))
@@ -246,6 +268,16 @@ class LeadershipTransfer:
         if not self._is_hung:
             return pause
         return pause + sending(EVERYONE, Resigned(self._ballot, source)) + sending_local(StepDown())
+
+    def _awaits_copies(self, transferee: str) -> bool:
+        """Keep the phase AwaitingReady while proposals that the transferee may lack are pending. Return whether so."""
+        if not isinstance(self.phase, AwaitingReady):
+            self.phase = AwaitingReady(transferee, self._ready_ticks)
+        phase = self.phase
+        if phase.awaited_number is None:
+            phase.awaited_number = self._copies.last_number
+            phase.spare_ticks = max(1, phase.ticks_left // 2)
+        return phase.ticks_left > phase.spare_ticks and self._copies.is_waiting_through(phase.awaited_number)
 
     def _is_acceptable(self, source: str, priority: int) -> bool:
         """Return whether the leader should act on a `Ready` from `source` in the current phase.
@@ -277,7 +309,8 @@ class LeadershipTransfer:
         return self._send_take_over(phase)
 
     def _send_take_over(self, phase: ProposingPaused) -> Effects:
-        return Effects(send=(Send(phase.transferee, TakeOver(self._ballot)),), timers=(self._timer,))
+        take_over = TakeOver(self._ballot, self._copies.last_checksum)
+        return Effects(send=(Send(phase.transferee, take_over),), timers=(self._timer,))
 
     def _following(self, leader: str) -> Effects:
         """Record the leader. If another node leads, end the transfer: a success if that node is the transferee."""
@@ -355,7 +388,8 @@ class LeadershipTransfer:
         """Let this node stop. If it still leads, notify all nodes first, so that they need not wait for a timeout."""
         if self._ballot == ZERO:
             return sending_local(ReadyToStop())
-        return Effects(send=(Send(EVERYONE, Resigned(self._ballot)),), send_local=(StepDown(), ReadyToStop()))
+        resigned = Resigned(self._ballot, last_checksum=self._copies.last_checksum)
+        return Effects(send=(Send(EVERYONE, resigned),), send_local=(StepDown(), ReadyToStop()))
 
     def _answer(self, request: tuple[str, int], kind: OutcomeKind, reason: str) -> Effects:
         """Reply to a client's request, and cache the response in case the request is retried."""

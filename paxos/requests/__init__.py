@@ -8,6 +8,7 @@ command_responses  builds the outcomes and announcements of commands
 backlog            the published proposals that a node keeps in case it becomes the leader
 waiting_commands   tracks the commands that are waiting for their outcome
 early_decisions    remembers decisions that arrived before their published proposal
+anonymous_copies   decides which copies of proposals without an id a new leader still proposes
 decrees            decides write-once named values, and lists their names
 key_expiry         expires keys that have a time to live
 backups            serves the pages of a backup, and loads a backup's log

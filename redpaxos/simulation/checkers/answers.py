@@ -8,7 +8,7 @@ needs a proposal that can explain it: one that was sent earlier, whose condition
 """
 
 import re
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterator, Sequence
 
 from msgspec import Raw, Struct
@@ -98,6 +98,22 @@ def wrong_answers(history: AnswerHistory, is_delayed: IsDelayed) -> Iterator[str
     yield from judge.wrong_replies()
     yield from judge.wrong_broadcasts()
     yield from judge.unexplained_entries()
+
+
+def lost_or_doubled(history: AnswerHistory) -> Iterator[str]:
+    """Yield each proposal without an id whose values are not in the log once for each copy. Only a failure allows that.
+
+    A conditional proposal may be refused instead.
+    """
+    counts = Counter(content for _, content in _appends_in(history.entries))
+    published = [each for each in history.proposals if not (each.append.id or each.is_call)]
+    sent_counts = Counter(_content_of(each.append) for each in published for _ in range(each.copy_count))
+    for proposal in published:
+        content = _content_of(proposal.append)
+        if counts[content] > sent_counts[content]:
+            yield f"a planned handover doubles a proposal: {render(proposal.append)}"
+        elif counts[content] < sent_counts[content] and not proposal.append.is_conditional:
+            yield f"a planned handover loses a proposal: {render(proposal.append)}"
 
 
 def is_settled(history: AnswerHistory, answer: Answer) -> bool:

@@ -16,7 +16,14 @@ from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.wire import Accept, Heartbeat, Prepare
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Entry, LogCommand
-from redpaxos.simulation.checkers.answers import Answer, AnswerHistory, Proposal, is_settled, wrong_answers
+from redpaxos.simulation.checkers.answers import (
+    Answer,
+    AnswerHistory,
+    Proposal,
+    is_settled,
+    lost_or_doubled,
+    wrong_answers,
+)
 from redpaxos.simulation.checkers.facts import Group, as_append
 from redpaxos.simulation.world.trace import render
 
@@ -112,6 +119,10 @@ class ProposalChecker:
         """Yield a description of each answer that the chosen values contradict."""
         for group in self._histories:
             yield from wrong_answers(self._history(group), self._is_delayed)
+
+    def lost_or_doubled(self) -> Iterator[str]:
+        """Yield a description of each proposal that a run without a failed leader has lost or doubled."""
+        return lost_or_doubled(self._history(LOG))
 
     def unsettled(self) -> list[bytes]:
         """Return the payloads with an id that a patient publisher would send again."""

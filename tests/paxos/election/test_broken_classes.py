@@ -15,6 +15,7 @@ from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired, JobDone
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.values import ClassChange
 from tests.classes.classes import Host
+from tests.helpers.handlers import anonymous_copies
 from tests.helpers.node_context import FIRST, context, empty_store
 from tests.paxos.election.transfers import LEADER, READY, probe_of, reply
 from tests.paxos.requests.class_node import Node, Sum, Texts, add
@@ -27,7 +28,7 @@ def broken(names):
 
 
 def leader(classes):
-    transfer = LeadershipTransfer(context(), LogProposer(LOG, context(), empty_store()), classes)
+    transfer = LeadershipTransfer(context(), LogProposer(LOG, context(), empty_store()), anonymous_copies(), classes)
     assert transfer.handle("p1", Expired(HEARTBEAT)) == NOTHING
     transfer.handle("p1", Elected(FIRST, 0))
     return transfer

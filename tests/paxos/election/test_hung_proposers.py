@@ -24,6 +24,7 @@ from redpaxos.paxos.messages.local import (
     TakeLeadership,
 )
 from redpaxos.paxos.messages.wire import Heartbeat
+from tests.helpers.handlers import anonymous_copies
 from tests.helpers.node_context import FIRST, context, empty_store
 from tests.paxos.election.candidates import following, leaderless, pre_voting
 from tests.paxos.election.transfers import LEADER, READY, probe_of, reply
@@ -33,7 +34,9 @@ CONTINUED = HangChanged(is_hung=False)
 
 
 def hung_leader(classes=None):
-    transfer = LeadershipTransfer(context(priority=9), LogProposer(LOG, context(), empty_store()), classes)
+    transfer = LeadershipTransfer(
+        context(priority=9), LogProposer(LOG, context(), empty_store()), anonymous_copies(), classes
+    )
     transfer.handle("p1", Elected(FIRST, 0))
     assert transfer.handle("p1", HUNG) == NOTHING
     return transfer

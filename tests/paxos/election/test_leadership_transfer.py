@@ -44,8 +44,11 @@ from redpaxos.paxos.messages.local import (
     StepDown,
 )
 from redpaxos.paxos.messages.wire import LeadershipTransferred, OutcomeKind, Promise, TransferLeadership
+from redpaxos.paxos.requests.early_decisions import values_checksum
 from redpaxos.paxos.settings import Settings
-from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context, empty_store
+from tests.helpers.handlers import anonymous_copies
+from tests.helpers.node_context import COMPETING_BALLOT, FIRST, GREEN, context, empty_store
+from tests.paxos.requests.command_handlers import Proposer
 
 SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, request_timeout_seconds=0.3)
 TICK = StartTimer(LEADERSHIP_TRANSFER, 0.05)
@@ -57,18 +60,20 @@ REQUEST = TransferLeadership("p2", 7, 1)
 
 def following(leader: str = "p3") -> LeadershipTransfer:
     """Return a node that follows another."""
-    transfer = LeadershipTransfer(context(settings=SETTINGS), LogProposer(LOG, context(), empty_store()))
+    transfer = LeadershipTransfer(
+        context(settings=SETTINGS), LogProposer(LOG, context(), empty_store()), anonymous_copies()
+    )
     transfer.handle("p1", Following(leader))
     return transfer
 
 
-def leading() -> LeadershipTransfer:
+def leading(copies=None) -> LeadershipTransfer:
     """Return a node that leads at FIRST."""
     proposer = LogProposer(LOG, context(), empty_store())
     proposer.handle("p1", StartCampaign(ZERO))
     for acceptor in ("a1", "a2"):
         proposer.handle(acceptor, Promise(FIRST, 0, END_SLOT, ()))
-    transfer = LeadershipTransfer(context(settings=SETTINGS), proposer)
+    transfer = LeadershipTransfer(context(settings=SETTINGS), proposer, copies or anonymous_copies())
     assert transfer.handle("p1", Elected(FIRST, 0)) == NOTHING
     assert transfer.handle("p1", Following("p1")) == NOTHING
     return transfer
@@ -243,7 +248,9 @@ def test_a_transfer_to_the_current_leader_is_done_and_a_follower_redirects() -> 
 
 
 def test_before_any_heartbeat_no_leader_is_known() -> None:
-    transfer = LeadershipTransfer(context(settings=SETTINGS), LogProposer(LOG, context(), empty_store()))
+    transfer = LeadershipTransfer(
+        context(settings=SETTINGS), LogProposer(LOG, context(), empty_store()), anonymous_copies()
+    )
     assert transferred(transfer.handle("client", REQUEST)) == LeadershipTransferred(
         7, OutcomeKind.NOT_DONE, "nobody leads", ""
     )
@@ -272,7 +279,9 @@ def test_an_answered_request_is_not_answered_again_with_the_next() -> None:
 
 def test_a_transfer_waits_for_at_least_one_tick() -> None:
     settings = Settings(heartbeat_seconds=0.1, request_timeout_seconds=0.01)
-    transfer = LeadershipTransfer(context(settings=settings), LogProposer(LOG, context(), empty_store()))
+    transfer = LeadershipTransfer(
+        context(settings=settings), LogProposer(LOG, context(), empty_store()), anonymous_copies()
+    )
     transfer.handle("p1", Elected(FIRST, 0))
     transfer.handle("client", REQUEST)
     assert answered(let_time_pass(transfer, 1)) is OutcomeKind.NOT_DONE
@@ -404,3 +413,43 @@ def test_a_node_with_priority_0_is_not_a_transferee() -> None:
     retiring.handle("p1", PrepareToStop())
     assert retiring.handle("p2", Ready(FIRST, 0)) == NOTHING
     assert proposing_paused().handle("p3", Ready(FIRST, 9)) == NOTHING
+
+
+# ---- proposals without an id -----------------------------------------------------------------------------------------
+
+
+def leading_with_a_waiting_proposal():
+    node = Proposer()
+    node.lead()
+    node.publish(GREEN)
+    return node, leading(node.handler.anonymous)
+
+
+@pytest.mark.parametrize("cause", [REQUEST, PrepareToStop(), None], ids=["request", "stop", "priority"])
+def test_the_leader_first_commits_what_was_waiting_when_the_transferee_became_ready(cause):
+    node, transfer = leading_with_a_waiting_proposal()
+    if cause:
+        transfer.handle("client", cause)
+    assert transfer.handle("p2", Ready(FIRST, 2)) == (NOTHING if cause else Effects(timers=(TICK,)))
+    node.publish(GREEN)
+    node.execute(GREEN, ballot=FIRST)
+    assert transfer.handle("p1", Expired(LEADERSHIP_TRANSFER)).send[0].message == AskReady(FIRST, 0)
+    assert PauseProposing("p2") in transfer.handle("p2", Ready(FIRST, 2)).send_local
+    assert transfer.handle("p1", NothingInFlight()).send == (Send("p2", TakeOver(FIRST, values_checksum(GREEN))),)
+
+
+def test_the_leader_waits_for_such_proposals_for_half_of_the_remaining_time():
+    _, transfer = leading_with_a_waiting_proposal()
+    transfer.handle("client", REQUEST)
+    for _ in range(READY_TICKS // 2):
+        assert transfer.handle("p2", Ready(FIRST)) == NOTHING
+        transfer.handle("p1", Expired(LEADERSHIP_TRANSFER))
+    assert PauseProposing("p2") in transfer.handle("p2", Ready(FIRST)).send_local
+
+
+def test_a_leader_that_stops_without_a_successor_names_its_last_decision():
+    node, transfer = leading_with_a_waiting_proposal()
+    node.execute(GREEN, ballot=FIRST)
+    transfer.handle("p1", PrepareToStop())
+    *_, last = (transfer.handle("p1", Expired(LEADERSHIP_TRANSFER)) for _ in range(TAKE_OVER_TICKS))
+    assert last.send == (Send(EVERYONE, Resigned(FIRST, last_checksum=values_checksum(GREEN))),)

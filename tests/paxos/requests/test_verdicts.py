@@ -3,65 +3,19 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Deposed, Elected, Expired, Following, JsonCommands, Propose, Withdrawn
+from redpaxos.paxos.messages.local import Deposed, Withdrawn
 from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.command_checks import outline_of
-from redpaxos.paxos.requests.commands import SWEEP
-from redpaxos.paxos.role_group import RoleGroup
-from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.slots.placeholders import DROPPED, trimmed_value
 from redpaxos.paxos.values import ERASED, Append, Command, Part, Trim
-from tests.helpers.handlers import lone_command_handler
-from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context, empty_store, end_cycle
-from tests.paxos.requests.append_leader import messages
-from tests.paxos.requests.command_handlers import submit
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED
+from tests.paxos.requests.command_handlers import Proposer, submit
 
 TRIMMED_BLUE = (Command(BLUE.id, trimmed_value(BLUE.value)), Trim(2, 1))
 TRIMMED_GREEN = (Command("", DROPPED), Trim(2, 1))
 EARLY = Append("early", (b"1",), if_last_revision=5)
 ANONYMOUS = [GREEN, Append("", (b"1", b"2"), True), Append("", (b"1",), parts=(Part("ann", 1, 0),))]
 REFUSED = [EARLY, replace(EARLY, id=""), Append("early", (b"1", b"2"), True, parts=(Part("a", 1), Part("b", 1, 2)))]
-
-
-class Proposer:
-    """A replica and its command handler, with all that they have answered and proposed."""
-
-    def __init__(self, leader="", **settings):
-        self.store = empty_store()
-        self.replica = Replica(LOG, self.store)
-        node = context(settings=Settings(**settings))
-        self.handler = lone_command_handler(LOG, node, self.store, self.replica.appender)
-        self.roles = RoleGroup("p1", [self.replica, self.handler])
-        self.announced, self.proposed, self.outcomes = [], [], []
-        self.receive(Following(leader))
-
-    def receive(self, message, source="p1"):
-        effects = end_cycle(self.store, self.roles, self.roles.handle(source, message))
-        self.announced += messages(effects)
-        self.proposed += [one for each in effects.send_local if isinstance(each, Propose) for one in each.commands]
-        self.outcomes += [each.message.kind for each in effects.send]
-
-    def publish(self, command, reply="me"):
-        self.receive(JsonCommands((command,), (reply,)))
-
-    def execute(self, *actions, ballot=COMPETING_BALLOT):
-        self.receive(Chosen(self.replica.next_slot, ballot, encode_batch(ballot, actions)))
-
-    def lead(self, recovered_count=0):
-        self.receive(Following("p1"))
-        self.receive(Elected(FIRST, self.replica.next_slot + recovered_count))
-
-    def time_out(self):
-        for _ in range(5):
-            self.receive(Expired(SWEEP))
-
-    def answers(self, channel="reply:me"):
-        """The revision of each answer, or the start of its reason."""
-        texts = [text for name, text in self.announced if name == channel]
-        return [text.get("revision") or text["reason"].partition(":")[0] for text in texts]
 
 
 @pytest.mark.parametrize("command", [*ANONYMOUS, replace(EARLY, id="")])

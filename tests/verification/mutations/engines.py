@@ -18,6 +18,7 @@ from tests.simulation.directed import backups, clocks, consumers, crashes, erasu
 from tests.simulation.erasures.running import run as run_erasures
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
+from tests.simulation.handovers import run_handover
 from tests.simulation.models.missing_machines import missing_machines
 from tests.simulation.models.record_quotas import record_quotas
 from tests.simulation.models.restored_state import restored_state
@@ -115,6 +116,7 @@ FEATURES = {
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)
     ),
     "erasures": Feature(run_erasures, ("paxos.", "actors.cycles.wipe_driver", "actors.storage.", "client.")),
+    "handovers": Feature(run_handover, ("paxos.requests.anonymous_copies", "paxos.election.leadership_transfer")),
     "restores": Feature(run_on_slow_links, ("paxos.",)),
     "reduced": Feature(lambda seed: run_checked(seed)[0], ("paxos.",)),
     "streams": Feature(lambda seed: run(plan=plan_on_disk(seed)), ("paxos.", "actors.storage.")),

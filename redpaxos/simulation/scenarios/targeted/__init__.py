@@ -14,6 +14,7 @@ upgrades           nodes of two releases, and upgrades
 appends            conditional, batched and ordered appends
 streams            appends to streams, reads of streams, prefixes and times, and wrong wall clocks
 answers            proposers take over while they hold copies of published proposals
+handovers          a healthy leader hands over to a proposer that has just caught up with a trimmed log
 headers            appends with headers, and clients that are too old for them
 damage             lost page writes, and bits that flip unnoticed in rows and keys
 layouts            separate and mixed roles, stores in memory, and replaced proposers and learners

@@ -1,0 +1,90 @@
+"""Decide which copies of proposals without an id a new leader still has to propose.
+
+A trim drops the values of such proposals. A node that catches up therefore cannot tell whether a trimmed command is one
+of its copies, and marks those copies as *doubtful*. After a failure, it drops them.
+
+A planned handover must neither lose nor double a proposal, so it uses their order. All proposers receive proposals in
+the same order, and the leader proposes them in that order. So the copies up to that of the leader's last decision are
+decided, and the later ones are not. The leader sends that decision's checksum, in case its values are trimmed too.
+
+A proposal that can conflict is never doubtful. Its copy is dropped, because it must not be committed after a refusal.
+"""
+
+from collections.abc import Iterator
+
+from redpaxos.paxos.requests.early_decisions import values_checksum
+from redpaxos.paxos.requests.waiting_commands import Key, WaitingCommand, WaitingCommands
+from redpaxos.paxos.values import Append, LogCommand
+
+
+def is_plain(command: LogCommand) -> bool:
+    """Return whether the command has neither an id nor a condition on a revision or version."""
+    if command.id or not isinstance(command, Append):
+        return not command.id
+    return command.if_last_revision is None and all(part.if_version is None for part in command.parts)
+
+
+class AnonymousCopies:
+    """Numbers one node's copies of proposals without an id, and tracks how far the log has got in them."""
+
+    def __init__(self, waiting: WaitingCommands) -> None:
+        self._waiting = waiting
+        # The number of the newest copy.
+        self.last_number = 0
+        # The checksum of the last plain command that was executed with its values, or 0.
+        self.last_checksum = 0
+        # Whether a later one was executed without its values.
+        self.is_last_trimmed = False
+        # The copies up to this number were decided.
+        self._decided_number = 0
+        # The `last_checksum` of a leader that is handing over, or has handed over to this node. None otherwise.
+        self.leader_checksum: int | None = None
+        # Whether any copy may be doubtful.
+        self.has_doubts = False
+
+    def new_key(self) -> Key:
+        """Return the key for a new copy."""
+        self.last_number += 1
+        return (self.last_number,)
+
+    def is_waiting_through(self, number: int) -> bool:
+        """Return whether a copy with this number or a lower one is still pending."""
+        return any(own <= number for own, _ in self._numbered())
+
+    def doubt(self, request: WaitingCommand) -> None:
+        """Mark a copy that may have been decided without this node recognizing it."""
+        request.is_doubtful = True
+        self.has_doubts = True
+
+    def note_executed(self, command: LogCommand, request: WaitingCommand | None) -> None:
+        """Record a command without an id that was executed with its values, and its copy if that has arrived."""
+        if not is_plain(command):
+            return
+        self.last_checksum = values_checksum(command)
+        self.is_last_trimmed = False
+        if request is not None and isinstance(request.key, tuple):
+            (self._decided_number,) = request.key
+
+    def note_late(self, command: LogCommand) -> None:
+        """Record a copy that has arrived after its decision."""
+        if values_checksum(command) == self.last_checksum:
+            self._decided_number = self.last_number
+
+    def resolve(self) -> list[WaitingCommand]:
+        """End all doubts, because this node is about to propose. Return the copies that it must drop."""
+        doubtful = {number: request for number, request in self._numbered() if request.is_doubtful}
+        self.has_doubts = False
+        for request in doubtful.values():
+            request.is_doubtful = False
+        if self.leader_checksum is None:
+            return list(doubtful.values())
+        decided_number = self._decided_number
+        if self.is_last_trimmed:
+            equal = (
+                number for number, each in doubtful.items() if values_checksum(each.command) == self.leader_checksum
+            )
+            decided_number = max(equal, default=decided_number)
+        return [request for number, request in doubtful.items() if number <= decided_number]
+
+    def _numbered(self) -> Iterator[tuple[int, WaitingCommand]]:
+        return ((key[0], request) for key, request in self._waiting.by_key.items() if isinstance(key, tuple))

@@ -1,0 +1,28 @@
+"""A planned handover in the simulator neither loses nor doubles a proposal, and the checker finds both."""
+
+import pytest
+
+from redpaxos.paxos.requests.anonymous_copies import AnonymousCopies
+from tests.simulation.handovers import has_handed_over, run_handover
+
+pytestmark = pytest.mark.slow
+
+
+def test_each_proposal_without_an_id_is_added_once():
+    results = list(map(run_handover, range(25)))
+    assert [result.report() for result in results if result.violation] == []
+    assert all(map(has_handed_over, results))
+
+
+@pytest.mark.parametrize(("dropped_count", "problem"), [(0, "doubles"), (None, "loses")])
+def test_the_checker_finds_a_successor_that_keeps_or_drops_all_doubtful_copies(monkeypatch, dropped_count, problem):
+    resolve = AnonymousCopies.resolve
+
+    def guess(copies):
+        copies.leader_checksum = None
+        return resolve(copies)[:dropped_count]
+
+    monkeypatch.setattr(AnonymousCopies, "resolve", guess)
+    monkeypatch.setattr(AnonymousCopies, "is_waiting_through", lambda *_: False)
+    violation = next(result.violation for result in map(run_handover, range(60)) if result.violation)
+    assert f"a planned handover {problem} a proposal" in str(violation)
