@@ -15,8 +15,8 @@ first write, or when a client needs the release.
 
 The *bootstrap leader* is the first leader of a new cluster. It defers commands until the id is decided, so that no
 command runs with the semantics of release 1. It proposes the id, with the lowest offer, as soon as all members offer
-ID_RELEASE. After an election timeout, offers from just enough members to start a cluster are sufficient. If the
-leader sees a node older than ID_RELEASE, it stops waiting, because that node could not run the new release.
+ID_RELEASE. After an election timeout, offers from a quorum are sufficient. If the leader sees a node older than
+ID_RELEASE, it stops waiting, because that node could not run the new release.
 """
 
 from collections.abc import Callable
@@ -25,7 +25,17 @@ from typing import assert_never, get_args
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, StartTimer, sending, sending_local
 from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
-from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Deposed, Elected, Expired, IdDrawn, Propose, Upgraded
+from redpaxos.paxos.messages.local import (
+    HEARTBEAT,
+    Begin,
+    BootstrapEnded,
+    Deposed,
+    Elected,
+    Expired,
+    IdDrawn,
+    Propose,
+    Upgraded,
+)
 from redpaxos.paxos.messages.wire import AskReport, FindLeader
 from redpaxos.paxos.releases import FIRST_RELEASE, ID_RELEASE, QUOTA_RELEASE
 from redpaxos.paxos.retry import backoff
@@ -117,7 +127,7 @@ class ClusterUpgrade:
     def _expired(self, timer: str) -> Effects:
         """Continue the bootstrap. At each heartbeat, generate a missing id and advance any pending upgrade."""
         if timer == FOUND and self._cluster_id.is_awaited:
-            return self._bootstrap()
+            return self._continue_bootstrap()
         if timer != HEARTBEAT:
             return NOTHING
         effects = self._generate_id_if_due()
@@ -162,6 +172,11 @@ class ClusterUpgrade:
             effects += self._generate_id(self._lowest_offer())
         return effects
 
+    def _continue_bootstrap(self) -> Effects:
+        """Repeat the bootstrap's step, and report when the wait for the id has ended."""
+        effects = self._bootstrap()
+        return effects if self._cluster_id.is_awaited else sending_local(BootstrapEnded())
+
     def _can_expect_id(self) -> bool:
         """Return whether this bootstrap may still produce an id, in which case commands should wait for it."""
         if self._cluster_id.expected:
@@ -177,12 +192,11 @@ class ClusterUpgrade:
         return self._has_enough_offers() or not self._is_wait_over()
 
     def _has_enough_offers(self) -> bool:
-        """Return whether all members have sent offers or, after the timeout, enough members to start a cluster."""
+        """Return whether all members have sent offers or, after the timeout, a quorum of them."""
         responded = self._members.intersection(self._releases.offered)
         if responded == self._members:
             return True
-        # A cluster begins with one member and the `admit_count` others that admit its store.
-        return self._is_wait_over() and len(responded) > self._quorum.admit_count
+        return self._is_wait_over() and self._quorum.prepared(responded)
 
     def _is_wait_over(self) -> bool:
         return self._time.milliseconds >= self._wait_end
