@@ -3,70 +3,74 @@
 //     node propose.js CLUSTER ID VALUE [redis://localhost:6379]
 //     node propose.js demo order-42 '{"pizzas": 2}'
 //
-// It prints the entry. It exits with 0 if the value is in the log, 1 if it is not, and 2 if that is unknown (retry).
-// It also exits with 1 if the id was already used for a different value.
+// It prints the entry, and exits with 0. It exits with 2 if the outcome is unknown (retry), and with 1 if the request
+// is refused or the id was used for a different value. A server calls connect() once, and propose() for each value.
+const { randomUUID } = require("node:crypto");
 const { isDeepStrictEqual } = require("node:util");
 const { createClient } = require("redis");
 
-const RETRY_MILLISECONDS = 500;
-const TIMEOUT_MILLISECONDS = 30_000;
-
-class UnknownOutcome extends Error {}
+class UnknownOutcome extends Error {} // The value may be in the log, now or later. Retry with the same id.
 
 // Parse JSON for a comparison. Numbers become normalized text, because JSON.parse rounds them.
 function parseExactly(json) {
   const tokens = /"[^"\\]*(?:\\.[^"\\]*)*"|(-?)(\d+)\.?(\d*)(?:e([+-]?\d+))?/gi;
-  const marked = json.replace(tokens, (token, sign, whole, fraction, exponent = 0) => {
+  return JSON.parse(json.replace(tokens, (token, sign, whole, fraction, exponent = 0) => {
     if (whole === undefined) return `"string ${token.slice(1)}`;
     const digits = (whole + fraction).replace(/^0+/, "");
     const scale = BigInt(exponent) + BigInt(digits.length - fraction.length);
     return digits ? `"${sign}.${digits.replace(/0+$/, "")}e${scale}"` : '"0"';
-  });
-  return JSON.parse(marked);
+  }));
 }
 
-async function propose(publisher, listener, cluster, id, json) {
-  const channel = (name) => `redpaxos:${cluster}:${name}`;
-  let hear, deadline;
-  const outcome = new Promise((resolve, reject) => {
-    hear = (text, from) => {
-      const answer = JSON.parse(text);
-      if (answer.id !== id || answer.decree !== undefined) return; // It answers another proposal.
-      if (from === channel("chosen")) resolve(text);
-      else if (!answer.reason.startsWith("unknown:")) reject(new Error(answer.reason));
-    };
-    deadline = setTimeout(() => reject(new UnknownOutcome(`no answer from cluster ${cluster}`)), TIMEOUT_MILLISECONDS);
-  });
-  // Subscribe first, because Redis does not store messages.
-  await listener.subscribe([channel("chosen"), channel("rejected")], hear);
+function connect(cluster, url = "redis://localhost:6379") {
+  const clients = [createClient({ url, disableOfflineQueue: true }), createClient({ url })];
+  const [[publisher, listener], finishedChannels] = [clients, []];
+  let outage = "";
+  const noteOutage = (error) => (outage = `; Redis: ${error.message || error.code}`);
+  // With a handler for "error", a client keeps connecting in the background.
+  for (const each of clients) each.on("error", noteOutage).on("ready", () => (outage = "")).connect().catch(noteOutage);
 
-  // A proposal or its answer may be lost. A retry with the same id returns the original entry.
-  const request = `{"id":${JSON.stringify(id)},"value":${json}}`;
-  const publish = () => publisher.publish(channel("propose"), request).catch(() => {});
-  publish();
-  const retryTimer = setInterval(publish, RETRY_MILLISECONDS);
-  return outcome.finally(() => {
-    clearInterval(retryTimer);
-    clearTimeout(deadline);
-  });
-}
-
-async function main(cluster, id, json, url = "redis://localhost:6379") {
-  if (json === undefined) throw new Error("usage: node propose.js CLUSTER ID VALUE [URL]");
-  JSON.parse(json); // Validate only: the text is sent unchanged, so that numbers keep their precision.
-  const [publisher, listener] = [createClient({ url }), createClient({ url })];
-  // Without a handler for "error", the first connection fails immediately. With one, the clients reconnect.
-  await Promise.all([publisher.connect(), listener.connect()]);
-  for (const client of [publisher, listener]) client.on("error", () => {});
-  const entry = await propose(publisher, listener, cluster, id, json);
-  // A reused id returns the original value.
-  if (!isDeepStrictEqual(parseExactly(entry)["string value"], parseExactly(json))) {
-    throw new Error(`the id ${id} was used for another value, at revision ${JSON.parse(entry).revision}: use a new id`);
+  // Resolve with the entry, whose `text` is its exact JSON. The `fields` may be stream, if_version and headers.
+  async function propose(id, json, { milliseconds = 5000, ...fields } = {}) {
+    if (typeof id !== "string" || id === "") throw new TypeError("the id must be a string that is not empty");
+    JSON.parse(json); // Validate only: the text is sent unchanged, so that numbers keep their precision.
+    const reply = randomUUID(); // No other call's answer arrives there, even if that call has the same id.
+    const [channel, deadline] = [`redpaxos:${cluster}:reply:${reply}`, performance.now() + milliseconds];
+    const request = `{"value":${json},${JSON.stringify({ ...fields, id, reply }).slice(1)}`;
+    let [text, doubt, wake, timer, attempt] = [undefined, `no answer from cluster ${cluster}`];
+    const hear = (answer, _, { reason } = JSON.parse(answer)) =>
+      reason?.startsWith("unknown:") ? (doubt = reason) : wake((text ??= answer));
+    async function send() {
+      await listener.subscribe(channel, hear); // Subscribe first, because Redis does not store messages.
+      if (finishedChannels.length > 0) listener.unsubscribe(finishedChannels.splice(0)).catch(noteOutage);
+      await publisher.publish(`redpaxos:${cluster}:propose`, request);
+    }
+    // A proposal or its answer may be lost. A retry with the same id returns the original entry.
+    while (text === undefined && performance.now() < deadline) {
+      const isReady = clients.every((client) => client.isReady);
+      if (isReady) attempt = send().catch(noteOutage);
+      const pause = Math.min(isReady ? 500 : 10, deadline - performance.now());
+      await new Promise((resolve) => (timer = setTimeout((wake = resolve), pause))).then(() => clearTimeout(timer));
+    }
+    if (attempt) finishedChannels.push(channel); // The next call unsubscribes, so the listener always has a channel.
+    if (text === undefined) throw new UnknownOutcome(doubt + outage);
+    const entry = JSON.parse(text);
+    if (entry.reason) throw new Error(entry.reason);
+    // A retry also `differs` if only its spaces or the order of its keys have changed.
+    const hasSameValue = () => isDeepStrictEqual(parseExactly(text)["string value"], parseExactly(json));
+    if (!entry.differs || (!entry.count && entry.stream == fields.stream && hasSameValue())) return { ...entry, text };
+    throw new Error(`the id ${id} was used for another value, at revision ${entry.revision}: use a new id`);
   }
-  return entry;
+  return { propose, close: () => clients.forEach((client) => (client.destroy ?? client.disconnect).call(client)) };
 }
 
-main(...process.argv.slice(2)).then(
-  (entry) => process.stdout.write(`${entry.replace(/[\r\n]/g, " ")}\n`, () => process.exit(0)),
-  (error) => process.stderr.write(`${error.message || error.code}\n`, () => process.exit(error instanceof UnknownOutcome ? 2 : 1)),
+async function main(cluster, id, json, url) {
+  if (json === undefined) throw new Error("usage: node propose.js CLUSTER ID VALUE [URL]");
+  return (await connect(cluster, url).propose(id, json, { milliseconds: 30_000 })).text.replace(/[\r\n]/g, " ");
+}
+
+module.exports = { connect, UnknownOutcome };
+if (require.main === module) main(...process.argv.slice(2)).then(
+  (entry) => process.stdout.write(`${entry}\n`, () => process.exit(0)),
+  (error) => process.stderr.write(`${error.message}\n`, () => process.exit(error instanceof UnknownOutcome ? 2 : 1)),
 );

@@ -5,24 +5,26 @@
 //
 // Line N gets the id BATCH-N, so a second run resumes the first. It exits with 1 if the log has another value for a
 // line: use a new BATCH for new input. It prints each id with its revision, and retries while the cluster is down.
+// It exits with 2 if it cannot subscribe within its first 30 seconds: run it again.
 const { randomUUID } = require("node:crypto");
 const { createInterface } = require("node:readline");
 const { createClient } = require("redis");
 
 const [MAX_IN_FLIGHT, MAX_IN_FLIGHT_BYTES] = [500, 2 ** 22]; // Redis disconnects subscribers that fall too far behind.
-const RETRY_MILLISECONDS = 1000;
+const [RETRY_MILLISECONDS, START_MILLISECONDS] = [1000, 30_000];
 
-function fail(error) {
+function fail(error, exitCode = 1) {
   console.error(error.message || error.code);
-  process.exit(1);
+  process.exit(exitCode);
 }
 
 async function main(cluster, batch, url = "redis://localhost:6379") {
   if (batch === undefined) throw new Error("usage: node publisher.js CLUSTER BATCH [URL]");
   const [publisher, listener] = [createClient({ url, disableOfflineQueue: true }), createClient({ url })];
-  // Without a handler for "error", the first connection fails immediately. With one, the clients reconnect.
-  await Promise.all([publisher.connect(), listener.connect()]);
-  for (const client of [publisher, listener]) client.on("error", () => {});
+  let outage = new Error("no answer from Redis");
+  const startTimer = setTimeout(() => fail(outage, 2), START_MILLISECONDS);
+  // With a handler for "error", a client keeps connecting.
+  await Promise.all([publisher, listener].map((client) => client.on("error", (error) => (outage = error)).connect()));
 
   const [reply, inFlight] = [randomUUID(), new Map()];
   let [inFlightBytes, hasProgress, isResuming, wake] = [0, false, true, () => {}];
@@ -51,7 +53,7 @@ async function main(cluster, batch, url = "redis://localhost:6379") {
     hasProgress = true;
     console.log(id, revision);
     wake();
-  });
+  }).then(() => clearTimeout(startTimer), (error) => fail(error, 2));
 
   const utf8 = new TextDecoder("utf-8", { fatal: true }); // Node.js would silently replace invalid bytes.
   let [number, previous] = [0, undefined];

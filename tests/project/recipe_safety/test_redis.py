@@ -106,8 +106,8 @@ def test_two_copies_of_a_proposal_append_one_entry(redis_server):
 
         def propose(copy):
             arguments = (nodes.name, f"order-{expected[-1]}", str(expected[-1]), redis_server.url)
-            steps = r"await listener|  publish\(\)|const repeater"
-            copy.output = list(run_node(copy, read("examples/propose.js"), steps, *arguments))
+            source = read("examples/propose.js").replace("require.main === module", "true")
+            copy.output = list(run_node(copy, source, r"await (listener|publisher)", *arguments))
 
         cluster = nodes.connect()
         for _, copies in every_schedule(propose):
