@@ -59,6 +59,11 @@ def test_a_deposed_leaders_vote_is_a_delayed_copy_of_a_proposal_whose_condition_
     assert result.violation is None, result.report()
 
 
+def test_a_call_ignores_the_digest_that_answers_another_call_with_its_id():
+    result = run_takeovers(721742)
+    assert result.violation is None, result.report()
+
+
 @pytest.mark.slow
 def test_answers_are_true_through_takeovers_trims_and_erasures():
     results = list(map(run_takeovers, range(25)))

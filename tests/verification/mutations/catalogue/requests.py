@@ -132,7 +132,7 @@ MUTANTS = (
     Mutant(
         "a client takes the answer to another attempt for its own",
         "_Attempts.receive",
-        "message.kind is not OutcomeKind.DONE and self.open.isdisjoint(message.attempts)",
+        "self.open.isdisjoint(message.attempts)",
         "False",
         "an answer names the attempt that it is for",
         ATTEMPTS + "test_an_answer_to_none_of_its_attempts_is_ignored",
