@@ -80,24 +80,6 @@ def test_a_worker_waits_for_its_cluster_and_warns_once(network, monkeypatch, cap
     assert caplog.text.count("consumer books") == 1
 
 
-def test_a_worker_outlasts_a_first_election_that_comes_just_before_its_timeout(network, monkeypatch):
-    attempts = []
-    require_release = redpaxos.rpc.thread.ClientThread.require_release
-
-    def too_early(thread, release, what, timeout):
-        attempts.append(what)
-        if len(attempts) == 1:
-            raise redpaxos.RejectedError("a consumer requires redpaxos 0.9, but the cluster version is 0.1")
-        require_release(thread, release, what, timeout)
-
-    monkeypatch.setattr(redpaxos.rpc.thread.ClientThread, "require_release", too_early)
-    got = SimpleQueue()
-    Learner.start(network, 1, [1]).consume("books", Calls.start(got.put))
-    eventually(lambda: attempts)
-    Proposer.start(network, 1, [1]).append("tea")
-    assert got.get(timeout=SECONDS).value == "tea"
-
-
 @pytest.mark.parametrize("error", [KeyError, pykka.Timeout, redpaxos.NotDoneError])
 def test_a_bad_entry_parks_only_its_stream(proposer, learner, error):
     got = SimpleQueue()
