@@ -1,7 +1,10 @@
-"""Decide the answer to a command. It is final only with proof, and otherwise unknown.
+"""Judge the evidence about a command. Its answer is final only with proof, and otherwise unknown.
 
 Every proposer has a copy of each published proposal, but cannot see what another leader did with its own copy. So
 handlers only collect *evidence*, and decide() says what that evidence proves.
+
+Not every answer passes decide(). JsonAnnouncer announces a new entry on `chosen`, which is the normal success, and
+commands.py builds several outcomes for clients by itself.
 """
 
 from typing import Literal
