@@ -1,16 +1,20 @@
 """Decide when streams are parked, and whether a limit prevents it.
 
-Each write stores the whole record. So once the record is *crowded* with parked streams, further errors are shortened,
-and several streams share a write. Until that write, a stream is *held*: it gets no calls, and all others pass it.
+Each write stores the whole record. So once the record is *crowded* with parked streams, several streams share a write.
+Until that write, a stream is *held*: it gets no calls, and all others pass it.
+
+Errors are shortened only if the record has no room for them, the newest first, and never the oldest CROWDED_COUNT.
 """
 
-from collections.abc import Collection
+import math
+from collections.abc import Callable, Collection, Mapping
 from functools import partial
+from itertools import product
 from time import monotonic
 
 from redpaxos.consumers import shares
 from redpaxos.consumers.backlogs import Backlogs
-from redpaxos.consumers.failures import Failures, log, log_parked, shorten
+from redpaxos.consumers.failures import Failures, is_shortened, log, log_parked, shorten, shorten_message
 from redpaxos.consumers.job import Job
 from redpaxos.consumers.redaction import is_value_gone, redact
 from redpaxos.consumers.streaks import Streak
@@ -40,7 +44,7 @@ class Parking:
         self._parked_at = 0.0
         self._held_at = 0.0
         self._retried: set[int] = set()  # As in the record.
-        self._limit_bytes = 0  # This is unknown until the record is crowded.
+        self._room_bytes = 0  # This is unknown until the record is crowded.
         self._limit = ""  # The reason for the last refusal.
         self._logged_state = False, False  # Whether a stream was refused, and whether the worker was blocked.
 
@@ -102,12 +106,36 @@ class Parking:
             if may_recover or not shares.waits_at(record, self._token, each.entry):
                 self._release(each)
             elif self._has_room(room, stream) and (stream in self.held or self._extend_streak(each)):
-                self._store(record, room, each.entry, shorten(each.error) if room.is_crowded else each.error)
+                shares.park(record, each.entry, each.error)
+                self._redact(record.stragglers[stream])
+                room.add(stream)
+                self.refused.discard(stream)
                 parked.append(each.entry)
             else:
                 self.refused.add(stream)
                 self._release(each)
+        if parked and room.is_overcrowded:
+            room.fit(self._limit_bytes())
         return parked
+
+    def update_errors(self, record: Record, errors: Mapping[Entry, str]) -> None:
+        """Replace shortened errors with those of failed probes, as far as the record has room."""
+        if not errors:
+            return
+        room = _Room(record)
+        free_bytes = self._limit_bytes() - room.used_bytes() if room.is_overcrowded else math.inf
+        if free_bytes < 0:  # A probe may have stored a longer error, because it was abandoned.
+            room.fit(self._limit_bytes())
+            return
+        for entry, error in errors.items():
+            old = record.stragglers.get(entry.stream)
+            if old is None or old.position != entry.revision or not is_shortened(old.error):
+                continue
+            new = Straggler(entry.revision, error)
+            if (added_bytes := len(encode(new)) - len(encode(old))) <= free_bytes:
+                free_bytes -= added_bytes
+                self._redact(new)
+                record.stragglers[entry.stream] = new
 
     def mark(self, record: Record, tokens: Collection[int]) -> None:
         """Store whether this worker is blocked, and remove the marks of those that are not among `tokens`."""
@@ -144,21 +172,20 @@ class Parking:
     def _has_room(self, room: "_Room", stream: str) -> bool:
         if not room.is_crowded or stream in room.streams:
             return True
-        if not self._limit_bytes:
-            thread = self._job.keys.thread
-            value_bytes = thread.run(survey, thread.engine.connection).value_bytes
-            self._limit_bytes = min(_PARKED_BYTES, value_bytes // 4) if value_bytes else _PARKED_BYTES
-        if room.used_bytes >= self._limit_bytes:
+        if room.least_bytes >= self._limit_bytes():
             self._limit = f"the consumer has no room for more than its {len(room.streams)}"
             return False
         return True
 
-    def _store(self, record: Record, room: "_Room", entry: Entry, error: str) -> None:
-        shares.park(record, entry, error)
-        straggler = record.stragglers[entry.stream]
-        redact(straggler, partial(is_value_gone, self._job.new_reader()))
-        room.add(entry.stream, straggler)
-        self.refused.discard(entry.stream)
+    def _limit_bytes(self) -> int:
+        if not self._room_bytes:
+            thread = self._job.keys.thread
+            value_bytes = thread.run(survey, thread.engine.connection).value_bytes
+            self._room_bytes = min(_PARKED_BYTES, value_bytes // 4) if value_bytes else _PARKED_BYTES
+        return self._room_bytes
+
+    def _redact(self, parked: Straggler) -> None:
+        redact(parked, partial(is_value_gone, self._job.new_reader()))
 
     def _release(self, failures: Failures) -> None:
         """Have the attempts continue for a stream that was not parked."""
@@ -185,12 +212,44 @@ class _Room:
     def __init__(self, record: Record) -> None:
         parked = record.parked
         self.streams = set(parked)
-        self.used_bytes = len(encode(Record("", [], parked)))
+        self._record = record
+        by_age = sorted(parked, key=lambda stream: parked[stream].position)
+        self._newer = by_age[CROWDED_COUNT:]  # Only the errors of these streams may be shortened.
+        shortest = {stream: _changed(parked[stream], shorten) for stream in self._newer}
+        self.least_bytes = len(encode(Record("", [], parked | shortest)))
 
     @property
     def is_crowded(self) -> bool:
         return len(self.streams) >= CROWDED_COUNT
 
-    def add(self, stream: str, straggler: Straggler) -> None:
+    @property
+    def is_overcrowded(self) -> bool:
+        """Whether there are errors that may be shortened."""
+        return bool(self._newer)
+
+    def used_bytes(self) -> int:
+        return len(encode(Record("", [], self._record.parked)))
+
+    def add(self, stream: str) -> None:
+        """Count a stream that has just been parked in the record."""
+        straggler = self._record.stragglers[stream]
+        if self.is_crowded:
+            self._newer.append(stream)
+            straggler = _changed(straggler, shorten)
         self.streams.add(stream)
-        self.used_bytes += len(stream.encode()) + len(encode(straggler))
+        self.least_bytes += len(encode(stream)) + len(encode(straggler))
+
+    def fit(self, limit_bytes: int) -> None:
+        """Shorten as few errors as this limit allows. Their types are cut only if their messages are not enough."""
+        stragglers = self._record.stragglers
+        excess_bytes = self.used_bytes() - limit_bytes
+        for change, stream in product((shorten_message, shorten), reversed(self._newer)):
+            if excess_bytes <= 0:
+                return
+            old = stragglers[stream]
+            stragglers[stream] = _changed(old, change)
+            excess_bytes -= len(encode(old)) - len(encode(stragglers[stream]))
+
+
+def _changed(parked: Straggler, change: Callable[[str], str]) -> Straggler:
+    return Straggler(parked.position, change(parked.error))
