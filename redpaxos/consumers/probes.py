@@ -10,10 +10,8 @@ from redpaxos.consumers.failures import (
     log_failure,
     needs_operator,
     place_of,
-    shorten,
 )
 from redpaxos.consumers.job import Job
-from redpaxos.consumers.parking import CROWDED_COUNT
 from redpaxos.consumers.shares import Share
 from redpaxos.consumers.streaks import Streak
 from redpaxos.consumers.waiting import alarm, cancel
@@ -33,6 +31,7 @@ class Probes:
         # The entries of the next calls, each with its cause if it is a dead letter.
         self.waiting: deque[tuple[Entry, BaseException | None]] = deque()
         self.running: dict[str, float] = {}  # By stream: when the call has left `waiting`.
+        self.errors: dict[Entry, str] = {}  # Those of the probes that have failed since the last commit.
         self.alarm: Reply[None] = Reply()  # Done once the interval after a round is over.
         self._job = job
         self._streak = streak
@@ -102,6 +101,8 @@ class Probes:
                 log.info("consumer %s: a retry succeeded for the parked %s", name, place_of(entry))
             return
         self._failure_count += 1
+        if not is_dead_letter:
+            self.errors[entry] = describe(error)
         if needs_operator(error):
             self._outcomes[entry] = Straggler(entry.revision, describe(error))
         what = "dead_letter" if is_dead_letter else "a retry"
@@ -123,13 +124,12 @@ class Probes:
         for entry, outcome in self._outcomes.items():
             straggler = record.stragglers.get(entry.stream)
             if straggler is not None and straggler.position == entry.revision:
-                is_crowded = outcome.error and len(record.parked) > CROWDED_COUNT
-                error = shorten(outcome.error) if is_crowded else outcome.error
-                record.stragglers[entry.stream] = Straggler(outcome.position, error)
+                record.stragglers[entry.stream] = Straggler(outcome.position, outcome.error)
 
     def adopt(self, record: Record, share: Share, *, has_new_shards: bool) -> None:
         """Continue from a successful commit."""
         self._outcomes = {}
+        self.errors = {}
         if self.is_busy and self._checked != (share.parked, record.stragglers):
             self._checked = share.parked, record.stragglers
             self._callable = _callable_in(record, share.parked)

@@ -143,3 +143,67 @@ def test_a_low_value_bytes_blocks_a_worker_and_does_not_end_it(workers, client):
     workers.until(lambda status: status.blocked)
     workers.stop(worker)
     assert (len(workers.status().parked), workers.status().blocked) == (100, False)
+
+
+@pytest.fixture
+def little_room(monkeypatch):
+    """Leave room for about four whole errors of cook(), of which the first two are never shortened."""
+    monkeypatch.setattr(parking, "CROWDED_COUNT", 2)
+    monkeypatch.setattr(parking, "_PARKED_BYTES", 2000)
+
+
+def lengths(workers):
+    return [len(each.error) for each in workers.status().parked]
+
+
+def test_errors_are_whole_while_the_record_has_room(workers, client, monkeypatch):
+    monkeypatch.setattr(failures.log, "disabled", True)
+    append(client, ["bad", "good"] * 130)
+    workers.drain(cook, attempts=1)
+    assert lengths(workers) == [200] * 130
+
+
+@pytest.mark.usefixtures("little_room")
+def test_only_the_newest_errors_are_shortened_and_a_failed_retry_restores_them(workers, client):
+    append(client, ["bad", "good"] * 6)
+    workers.drain(cook, attempts=1)
+    assert lengths(workers) == [200] * 4 + [27] * 2
+    workers.drain(cook, attempts=1, retry_parked=3600)
+    assert lengths(workers) == [200] * 4 + [27] * 2
+    workers.billing.skip(1)
+    workers.drain(cook, attempts=1, retry_parked=3600)
+    assert lengths(workers) == [200] * 4 + [27]
+
+
+@pytest.mark.usefixtures("little_room")
+def test_a_retry_does_not_restore_an_error_that_quotes_an_erased_value(workers, client):
+    def erase_and_fail(entry):
+        if entry.revision == 9:
+            monkeypatch.setattr("redpaxos.consumers.redaction.is_erased", lambda *_, **__: True)
+        cook(entry)
+
+    append(client, ["bad", "good"] * 5)
+    workers.drain(cook, attempts=1)
+    workers.billing.skip(1)
+    with pytest.MonkeyPatch.context() as monkeypatch:  # As if the erasure's own redaction had yet to come.
+        workers.drain(erase_and_fail, attempts=1, retry_parked=3600)
+    assert workers.status().parked[-1].error == "ValueError: <erased>"
+
+
+@pytest.mark.usefixtures("little_room")
+def test_a_long_type_outlasts_the_messages(workers, client):
+    def refuse(entry):
+        if entry.value == "bad":
+            raise kind("é" * 300)
+
+    kind = type("PaymentProviderTemporarilyUnavailableException", (Exception,), {})
+    append(client, ["bad", "good"] * 8)
+    workers.drain(refuse, attempts=1)
+    errors = [each.error for each in workers.status().parked]
+    assert ({each.partition(":")[0] for each in errors}, errors[-1]) == ({kind.__name__}, f"{kind.__name__}: ...")
+
+
+@pytest.mark.parametrize("change", [failures.shorten, failures.shorten_message])
+@pytest.mark.parametrize("error", [failures.KillerError(12), failures.abandoned_after(1.5)])
+def test_a_shortened_error_is_still_unsafe_to_repeat(change, error):
+    assert not failures.is_safe_to_repeat(change(failures.describe(error)))
