@@ -107,3 +107,24 @@ def test_a_follower_warns_of_an_asterisk_before_it_waits(client, caplog):
 
     assert asyncio.run(main()).value == "found"
     assert caplog.text.count("wildcard") == 1
+
+
+@pytest.mark.parametrize(
+    "prefix",
+    ['"order/"', "'order/*'", "`order/`", " order/", "order/\r", "\ufefforder/", "order/\xa0", "\u201corder/\u201d"],
+    ids=ascii,
+)
+def test_a_worker_warns_of_stray_characters_only_if_nothing_matches(workers, client, caplog, prefix):
+    workers.append(3)
+    run(workers.billing, is_async=False, prefix=prefix)
+    assert f"the prefix {prefix!r} has matched nothing" in caplog.text
+    assert "use 'order/', after `redpaxos consumer del billing`" in caplog.text
+    client.stream(f"{prefix}1").append(0)
+    run(workers.billing, is_async=False, prefix=prefix)
+    assert caplog.text.count("has matched nothing") == 1
+
+
+@pytest.mark.parametrize("prefix", ["", "order/", "chef's order/", "café/"])
+def test_a_plausible_prefix_may_match_nothing(workers, caplog, prefix):
+    run(workers.billing, is_async=False, prefix=prefix)
+    assert "prefix" not in caplog.text
