@@ -1,10 +1,13 @@
 """The points at which redpaxos/opentelemetry.py observes appends and calls of handlers."""
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from typing import Protocol
+from typing import Protocol, TypeAlias
 
 from redpaxos.paxos.values import Entry
+
+Activate: TypeAlias = Callable[[], Callable[[], None]]
+"""Makes a call's span current on another thread, and returns the function with which that thread undoes this."""
 
 
 class Sending(Protocol):
@@ -26,8 +29,11 @@ class Observer(Protocol):
     def send(self, cluster: str, stream: str, values: tuple[bytes, ...]) -> Sending:
         """Start the span of an append."""
 
-    def process(self, cluster: str, consumer: str, entries: Sequence[Entry]) -> AbstractContextManager[None]:
+    def process(self, cluster: str, consumer: str, entries: Sequence[Entry]) -> AbstractContextManager[Activate | None]:
         """Return the scope of one call of a handler."""
+
+    def dead_letter(self, cluster: str, consumer: str, entry: Entry) -> AbstractContextManager[object]:
+        """Return the scope of one call of the function `dead_letter`."""
 
     def flush(self) -> None:
         """End the spans that still wait in the background."""
