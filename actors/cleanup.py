@@ -1,32 +1,118 @@
-"""Stop the Pykka actors that a test has started."""
+"""Stop the Pykka actors that a test has started, and keep them from preventing the exit of the process."""
 
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
-from typing import Any
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from functools import cache, wraps
+from time import monotonic
+from typing import Any, TypeAlias
 
 import pykka
 
-_STOP_SECONDS = 60.0  # Only an actor that hangs takes this long.
+from redpaxos.support.actor_failures import thread_of_actor
+from redpaxos.support.stacks import describe_stack
+from redpaxos.support.text import printable
+
+_Ref: TypeAlias = "pykka.ActorRef[Any]"
+
+# An application's actor that takes no message for this long hangs. Once one does, each further actor gets less.
+_HUNG_SECONDS = 5.0
+_FURTHER_SECONDS = 1.0
+_STOP_SECONDS = 20.0  # For on_stop(), and for the library's own actors.
+_POLL_SECONDS = 0.1
+
+_daemon_blocks: list[None] = []  # One item for each running block of daemon_actors().
+
+
+@contextmanager
+def daemon_actors() -> Iterator[None]:
+    """Give daemon threads to the actors that start during the block, whatever their classes say."""
+    _wrap_pykka()
+    _daemon_blocks.append(None)
+    try:
+        yield
+    finally:
+        _daemon_blocks.pop()
+
+
+@cache
+def _wrap_pykka() -> None:
+    start_loop = pykka.ThreadingActor._start_actor_loop  # noqa: SLF001
+
+    @wraps(start_loop)
+    def start(self: pykka.ThreadingActor) -> None:
+        if _daemon_blocks:
+            vars(self)["use_daemon_thread"] = True
+        start_loop(self)
+
+    pykka.ThreadingActor._start_actor_loop = start  # type: ignore[method-assign]  # noqa: SLF001
+
+
+class HungActorError(pykka.Timeout):
+    """Some actors have not stopped in time. Their requests to stop stay queued."""
 
 
 @contextmanager
 def stopping_new_actors() -> Iterator[None]:
-    """When the block ends, stop every actor that was started during it."""
+    """When the block ends, stop every actor that was started during it. Raises HungActorError."""
     earlier = {actor.actor_urn for actor in pykka.ActorRegistry.get_all()}
     try:
         yield
     finally:
+        problems = []
         # A supervisor may start further actors while these stop.
         while started := [actor for actor in pykka.ActorRegistry.get_all() if actor.actor_urn not in earlier]:
             earlier.update(actor.actor_urn for actor in started)
-            with ExitStack() as stopping:  # The newest stops first, and one that hangs does not spare the others.
-                for actor in started:
-                    stopping.callback(_stop_or_name, actor)
+            problems += stop_or_name(started)
+        if problems:
+            raise HungActorError("\n".join(problems))
 
 
-def _stop_or_name(actor: "pykka.ActorRef[Any]") -> None:
-    try:
-        actor.stop(timeout=_STOP_SECONDS)
-    except pykka.Timeout as error:
-        error.add_note(f"the actor {actor} did not stop, because its thread is blocked or busy")
-        raise
+def stop_or_name(actors: Sequence[_Ref]) -> list[str]:
+    """Stop these actors, the last first, and return a sentence for each that hangs. That does not spare the others."""
+    pending: list[_Stopping] = []
+    for actor in reversed(actors):
+        stopping = _Stopping(actor)
+        is_late = any(each.is_in_call for each in pending)
+        if not stopping.wait(_FURTHER_SECONDS if is_late else _HUNG_SECONDS):
+            pending.append(stopping)
+    # A learner stops only after the calls of its workers, so it is not to blame while one of those hangs.
+    hung = [each for each in pending if each.is_in_call] or [each for each in pending if not each.wait(_STOP_SECONDS)]
+    return [each.describe() for each in hung]
+
+
+class _Stopping:
+    """An actor that was asked to stop."""
+
+    def __init__(self, actor: _Ref) -> None:
+        self._actor = actor
+        self._deadline = monotonic() + _STOP_SECONDS
+        self._future = actor.stop(block=False)
+
+    @property
+    def is_in_call(self) -> bool:
+        """Whether an application's actor has yet to get to the request."""
+        return self._actor.is_alive() and not self._actor.actor_class.__module__.startswith("redpaxos.")
+
+    def wait(self, idle_seconds: float) -> bool:
+        """Return whether the actor stops. Give up if it neither takes a message for this long nor runs on_stop()."""
+        queued_count = self._queued_count()
+        progress_at = monotonic()
+        while True:
+            try:
+                self._future.get(timeout=_POLL_SECONDS)
+            except pykka.Timeout:
+                pass
+            else:
+                return True
+            if (count := self._queued_count()) < queued_count or not self._actor.is_alive():
+                progress_at = monotonic()
+            queued_count = count
+            if monotonic() >= min(progress_at + idle_seconds, self._deadline):
+                return False
+
+    def describe(self) -> str:
+        stack = describe_stack(thread_of_actor(self._actor), self._actor.actor_class)
+        return f"the actor {self._actor} did not stop, because it is blocked or busy in {printable(stack)}"
+
+    def _queued_count(self) -> int:
+        return int(getattr(self._actor.actor_inbox, "qsize", int)())

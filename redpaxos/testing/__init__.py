@@ -5,6 +5,7 @@ The fixtures are in the pytest plugin, redpaxos/simulation/pytest_plugin.py.
 cluster        nodes in this process, which a test can stop, start and cut off
 network        a network for a test's actors
 actor_errors   collects the exceptions of those actors
+leftovers      stops the actors that are left when pytest exits
 json_channels  publishes proposals for a cluster or network, and keeps the answers
 entries        makes an entry without a cluster
 fake_server    creates the fakeredis server of both

@@ -1,0 +1,126 @@
+"""pytest exits on every fixture, even if actors are left running or hang."""
+
+import pytest
+
+pytest_plugins = ["pytester"]
+pytestmark = pytest.mark.slow
+
+HEAD = """
+import signal, threading, time, pykka, pytest, redpaxos
+from redpaxos.actors import Acceptor, Learner, Proposer, cleanup
+
+cleanup._HUNG_SECONDS = 1
+
+class Kitchen(pykka.ThreadingActor):
+    use_daemon_thread = False
+
+    def on_receive(self, message):
+        if message != "tea":
+            self.hang()
+
+    def hang(self):
+        if signal.getitimer(signal.ITIMER_REAL)[0]:
+            signal.setitimer(signal.ITIMER_REAL, 0.1)  # Brings a test's timeout forward.
+        threading.Event().wait()
+
+    def on_stop(self):
+        print("the kitchen closes")
+"""
+FIXTURES = ["redpaxos_cluster", "redpaxos_nodes", "redpaxos_network", "redpaxos_actor_errors", "simulate"]
+
+
+def run(pytester, tests):
+    pytester.makepyfile(HEAD + tests)
+    result = pytester.runpytest_subprocess("-s", timeout=60)
+    return result, result.stdout.str() + result.stderr.str()
+
+
+@pytest.mark.parametrize("fixture", FIXTURES)
+def test_running_actors_are_stopped_and_hung_ones_are_named(pytester, fixture):
+    tests = f"""
+def test_passes({fixture}):
+    Kitchen.start().ask("tea")
+
+def test_fails({fixture}):
+    Kitchen.start().tell("soup")
+    assert False
+"""
+    result, output = run(pytester, tests)
+    result.assert_outcomes(passed=1, failed=1)
+    assert (result.ret, output.count("the kitchen closes")) == (1, 1)
+    assert "did not stop, because it is blocked or busy in Kitchen.hang" in output
+
+
+@pytest.mark.parametrize("last_message", ["tea", "soup"])
+def test_earlier_actors_run_until_the_session_ends(pytester, last_message):
+    tests = f"""
+@pytest.fixture(scope="session")
+def shared():
+    return Kitchen.start()
+
+kept = []
+
+def test_first(shared, redpaxos_cluster):
+    kept.append(Kitchen.start())
+
+def test_second(shared, redpaxos_network):
+    pass
+
+def test_third(shared):
+    for each in (shared, *kept):
+        each.ask("tea")
+    assert not Kitchen.use_daemon_thread and not pykka.ThreadingActor.use_daemon_thread
+    shared.tell({last_message!r})
+    plain = Kitchen.start()
+    assert not plain.proxy().use_daemon_thread.get()
+"""
+    result, output = run(pytester, tests)
+    result.assert_outcomes(passed=3)
+    is_hung = last_message == "soup"
+    assert (result.ret, output.count("the kitchen closes"), "did not stop" in output) == (0, 3 - is_hung, is_hung)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "consumer.run(kitchen.ask)",
+        "consumer.run(kitchen.ask, concurrency=2)",
+        "consumer.run(kitchen.proxy().on_receive, concurrency=2)",
+        "Learner.start(network, 1, [1]).consume('kitchen', kitchen); time.sleep(100)",
+    ],
+)
+def test_a_timeout_ends_a_test_whose_actor_hangs(pytester, line):
+    tests = f"""
+@pytest.mark.timeout(50, method="signal")
+def test_it(redpaxos_network):
+    network = redpaxos_network
+    Acceptor.start(network, 1, [1])
+    Proposer.start(network, 1, [1]).append("soup", timeout=40)
+    kitchen = Kitchen.start()
+    with redpaxos.connect(transport=network, cluster=network.cluster, timeout=40) as cluster:
+        consumer = cluster.consumer("kitchen")
+        {line}
+"""
+    result, output = run(pytester, tests)
+    result.assert_outcomes(failed=1)
+    assert ("the actor Kitchen" in output, "the actor Learner" in output) == (True, False)
+
+
+def test_a_slow_hook_and_a_long_queue_are_no_hang(pytester):
+    tests = """
+class Slow(Kitchen):
+    def on_receive(self, message):
+        time.sleep(0.1)
+
+    def on_stop(self):
+        time.sleep(2)
+        super().on_stop()
+
+def test_it(redpaxos_network):
+    slow = Slow.start()
+    for _ in range(20):
+        slow.tell("tea")
+"""
+    result, output = run(pytester, tests)
+    result.assert_outcomes(passed=1, warnings=0)
+    assert "the kitchen closes" in output
