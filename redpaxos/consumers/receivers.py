@@ -3,8 +3,11 @@
 import inspect
 import math
 import queue
+import sys
 import threading
+from collections.abc import Callable
 from time import monotonic
+from traceback import walk_tb
 from types import FunctionType, MethodType
 from typing import Any, NamedTuple
 
@@ -13,7 +16,8 @@ from pykka.messages import ProxyGetAttr
 
 from redpaxos.consumers.calls import Call
 from redpaxos.consumers.failures import log
-from redpaxos.consumers.handlers import CHECK_SECONDS, UnusableHandlerError
+from redpaxos.consumers.handlers import CHECK_SECONDS, ActorAnswer, UnusableHandlerError
+from redpaxos.rpc import spans
 from redpaxos.rpc.futures import Reply, wait_for
 from redpaxos.rpc.thread import ClientThread
 from redpaxos.support.actor_failures import thread_of_actor
@@ -25,6 +29,8 @@ START_SECONDS = 10.0
 
 LOOKUP = ProxyGetAttr(attr_path=("on_receive",))
 """A message that Pykka answers itself, without calling the actor."""
+
+_STOCK_MODULES = ("pykka.", "redpaxos.actors.")
 
 
 class Receiver:
@@ -56,6 +62,14 @@ class Receiver:
         call = self.last_call
         return call is None or call.has_ended or call.is_withdrawn
 
+    def ask(self, message: object, activate: spans.Activate | None) -> ActorAnswer:
+        """Send a message without waiting. `activate` has its span, which only a program's own ask() must pass on."""
+        if activate is None or self._inbox is None or not _is_stock(self.actor.ask) or not self.actor.is_alive():
+            return ActorAnswer(self.actor, self.actor.ask(message, block=False))
+        envelope = _TracedEnvelope(message, self.thread_id, activate)
+        self._inbox.put(envelope)
+        return ActorAnswer(self.actor, envelope.future)
+
     def watch_start(self) -> None:
         """Queue a lookup, whose answer shows that on_start() has returned; idempotent."""
         if self._inbox is not None and self._answer is None:
@@ -65,7 +79,7 @@ class Receiver:
     def await_start(self, client: ClientThread, consumer: str) -> None:
         """After watch_start(), wait until on_start() has returned, or the client is closed.
 
-        Raises ActorDeadError if the actor stops first, and UnusableHandlerError if it would drop its entries.
+        Raises ActorDeadError if the actor stops first, and UnusableHandlerError if it would drop or fail every entry.
         """
         if self._is_checked:
             return
@@ -102,8 +116,15 @@ class _Answer(Reply[tuple[int, object]]):
     def set(self, value: object = None) -> None:
         self.finish((threading.get_ident(), value))
 
-    def set_exception(self, exc_info: object = None) -> None:
-        self.set()
+    def set_exception(self, exc_info: Any = None) -> None:
+        error = (exc_info or sys.exc_info())[1]
+        modules = [str(frame.f_globals.get("__name__")) for frame, _ in walk_tb(getattr(error, "__traceback__", None))]
+        # A program that dispatches its messages itself need not know lookups.
+        if not modules or not all(each.startswith(_STOCK_MODULES) for each in modules):
+            self.set()
+            return
+        problem = f"the installed Pykka cannot take a worker's messages, and has raised {error!r}"
+        self.finish(error=UnusableHandlerError(f"{problem}: install a release that redpaxos supports, such as 4.5"))
 
 
 class _Envelope(NamedTuple):
@@ -111,6 +132,39 @@ class _Envelope(NamedTuple):
 
     message: object
     reply_to: _Answer
+
+
+class _TracedEnvelope:
+    """Like the envelope of ask(), but makes a span current on the actor's thread until the actor answers."""
+
+    def __init__(self, message: object, thread_id: int, activate: spans.Activate) -> None:
+        self.future: pykka.Future[object] = pykka.ThreadingFuture()
+        self._message = message
+        self._thread_id = thread_id
+        self._activate = activate
+        self._deactivate: Callable[[], None] | None = None
+
+    @property
+    def message(self) -> object:
+        if self._deactivate is None and threading.get_ident() == self._thread_id:  # An inbox may read it earlier.
+            self._deactivate = self._activate()
+        return self._message
+
+    @property
+    def reply_to(self) -> "_TracedEnvelope":
+        return self
+
+    def set(self, value: object = None) -> None:
+        self._leave_span()
+        self.future.set(value)
+
+    def set_exception(self, exc_info: Any = None) -> None:
+        self._leave_span()
+        self.future.set_exception(exc_info)
+
+    def _leave_span(self) -> None:
+        if self._deactivate is not None:
+            self._deactivate()
 
 
 def _module_of(method: object) -> str:
@@ -121,7 +175,7 @@ def _module_of(method: object) -> str:
 
 def _is_stock(method: object) -> bool:
     """Return whether a method is that of Pykka or of our actors, and not a program's own."""
-    return _module_of(method).startswith(("pykka.", "redpaxos.actors."))
+    return _module_of(method).startswith(_STOCK_MODULES)
 
 
 def _drops_entries(kind: type, on_receive: object) -> bool:

@@ -3,78 +3,22 @@
 import json
 import os
 import re
-import secrets
 import signal
 import subprocess
 import sys
-from contextlib import ExitStack, closing
+from contextlib import closing
 from pathlib import Path
 
 import pytest
-from prometheus_client.parser import text_string_to_metric_families
 
 from redpaxos import connect
+from tests.cli.shops import CLUSTER, OWN, Shop
 from tests.helpers.cluster import ACTORS, Cluster, eventually
-from tests.helpers.command_line import DEADLINE_SECONDS, Command, lines_of, said
+from tests.helpers.command_line import Command, lines_of, said
 from tests.helpers.nats_server import EXAMPLES, NatsServer
 from tests.helpers.servers import RedisServer
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
-
-OWN = "tests.cli.own_handlers"
-CLUSTER = "handlers"
-
-
-class Worker(Command):
-    def metrics(self):
-        families = text_string_to_metric_families(self.get("/metrics")[1])
-        return {
-            each.name.removeprefix("redpaxos_worker_"): each.value for family in families for each in family.samples
-        }
-
-    def lines(self):
-        return self.out.read_text().splitlines()
-
-
-class Shop(ExitStack):
-    """A consumer with streams of its own."""
-
-    def __init__(self, client):
-        super().__init__()
-        self.client = client
-        self.name = f"kitchen-{secrets.token_hex(4)}"
-        self.status = client.consumer(self.name).status
-
-    def order(self, *values):
-        return [self.client.stream(f"{self.name}/{secrets.token_hex(4)}").append(each) for each in values]
-
-    def run(self, handler, *options, **how):
-        path = handler if ":" in handler else f"{OWN}:{handler}"
-        return Worker(["consumer", "run", self.name, "--handler", path, "--prefix", self.name, *options], self, **how)
-
-    def exists(self):
-        return self.name in [each.name for each in self.client.consumers()]
-
-
-@pytest.fixture(scope="module")
-def client(redis_server, tmp_path_factory):
-    with Cluster(redis_server, tmp_path_factory.mktemp(CLUSTER), ["n1"], CLUSTER) as cluster:
-        cluster.start()
-        cluster.await_settled()
-        with connect(redis_server.unix_url, cluster=CLUSTER, timeout=DEADLINE_SECONDS) as client:
-            yield client
-
-
-@pytest.fixture
-def shop(client, redis_server, tmp_path, monkeypatch, request):
-    monkeypatch.syspath_prepend(request.config.rootpath)
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("REDPAXOS_CLUSTER", CLUSTER)
-    monkeypatch.setenv("REDPAXOS_REDIS", redis_server.unix_url)
-    monkeypatch.setenv("REDPAXOS_HTTP", "127.0.0.1:0")
-    monkeypatch.setenv("REDPAXOS_STOP_TIMEOUT", "60")
-    with Shop(client) as shop:
-        yield shop
 
 
 @pytest.mark.parametrize(("handler", "hook_count"), [("Kitchen", 3), ("cook", 0)])
@@ -230,11 +174,12 @@ def test_the_process_ends_with_any_of_its_actors_and_parks_nothing(shop, handler
     assert bool(status.lag) == (value != "stop")
 
 
-def test_a_dead_letter_lets_its_stream_continue(shop):
+def test_a_dead_letter_lets_its_stream_continue(shop, redpaxos):
     shop.client.stream(shop.name).append("bad", "tea")
     worker = shop.run("cook", "--attempts", "1", "--dead-letter", f"{OWN}:bury", "--no-follow")
     assert worker.await_end() == 0
     assert worker.lines()[1:] == ["buried bad: no such dish", "cooked tea"]
+    assert f"{shop.name}'  next revision" in redpaxos("consumer", "ls").stdout
 
 
 def test_the_list_shows_a_blocked_worker_and_one_command_skips_all_parked_entries(shop, redpaxos):
@@ -243,6 +188,7 @@ def test_the_list_shows_a_blocked_worker_and_one_command_skips_all_parked_entrie
     eventually(lambda: shop.status().blocked and len(shop.status().parked) == 101)
     listing = redpaxos("consumer", "ls").stdout
     assert f"`redpaxos consumer skip {shop.name} --all`" in listing
+    assert f"{shop.name}'  oldest parked revision {shop.status().parked[0].revision}  lag" in listing
     assert (listing.count(f"'{shop.name}/"), "only -o json lists: 1 (ValueError: 1)\n" in listing) == (100, True)
     [record] = [each for each in lines_of(redpaxos("consumer", "ls", "-o", "json")) if each["name"] == shop.name]
     assert (record["blocked"], len(record["parked"])) == (True, 101)
@@ -269,7 +215,7 @@ def test_parked_streams_and_another_prefix_are_a_definite_no(shop):
         ("NeedsMore", 2, "must need no arguments", ""),
         ("Deaf", 2, "would drop every entry", ""),
         ("Awaits", 2, "redpaxos.asyncio", ""),
-        ("awaits", 2, "redpaxos.asyncio", ""),
+        ("cook --batch 5 --time-limit 5", 2, "--batch cannot be combined with --time-limit", ""),
         ("generates", 2, "is a generator", ""),
         ("bury", 2, "must take (entry)", ""),
         ("NoActor", 2, "not a subclass of pykka.ThreadingActor", ""),
@@ -299,7 +245,6 @@ def test_a_handler_that_cannot_start_says_why_and_creates_no_consumer(shop, word
         ("--handler shop:cook cat", "either COMMAND or --handler"),
         ("--handler shop", "is not MODULE:NAME"),
         ("--handler shop.py:cook", "name the module instead"),
-        ("--handler shop:cook --batch 5 --time-limit 5", "--batch cannot be combined with --time-limit"),
         ("--dead-letter shop:bury cat", "--dead-letter needs --handler"),
         ("--http 127.0.0.1:0 cat", "--http needs --handler"),
     ],
@@ -325,7 +270,7 @@ def settings():
     return gc.isenabled(), gc.get_threshold(), gc.get_freeze_count(), sys.getswitchinterval()
 
 def cook(entry):
-    print(settings(), "redpaxos.node" in sys.modules)
+    print(settings(), "redpaxos.node" in sys.modules or "redpaxos.asyncio" in sys.modules)
 
 class Buffer:
     def __del__(self, write=os.write):

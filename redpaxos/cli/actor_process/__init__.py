@@ -11,7 +11,9 @@ Both
     network     gives the actor the command's options, and starts its node only after its constructor
 
 `consumer run --handler`
-    worker      starts the actors, a client and a worker, and waits for a signal or a failure
-    handlers    checks the actor class, or creates one for a function
-    monitoring  the probes and the metrics
+    worker          starts the actors or an event loop, a client and a worker, and waits for a signal or a failure
+    handlers        checks the actor class or the function, and creates a class for a plain function
+    asyncio_thread  the event loop for a handler or a dead letter that is an `async def`
+    tasks           runs the asyncio client's worker on that loop
+    monitoring      the probes and the metrics
 """

@@ -1,0 +1,105 @@
+"""The event loop on which `consumer run --handler` runs a user's coroutines."""
+
+import asyncio
+import logging
+import threading
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from contextlib import suppress
+from typing import Any
+
+from redpaxos.support.stacks import describe_stack
+from redpaxos.support.text import printable
+from redpaxos.support.threads import start_thread
+
+_log = logging.getLogger("redpaxos")
+
+_OVERDUE_SECONDS = 10.0
+_PING_SECONDS = 0.5
+# A worker for actors abandons a call at its time limit, so a coroutine is cancelled up to this much earlier.
+_LEAD_SECONDS = 0.25
+
+
+def grace_seconds(limit_seconds: float) -> float:
+    """Return how long after its time limit a call is overdue, as an abandoned call of an actor is."""
+    return max(limit_seconds, _OVERDUE_SECONDS)
+
+
+class AsyncioThread:
+    """An event loop on a thread of its own. `fail` gets the SystemExit of any of its tasks or callbacks."""
+
+    def __init__(self, consumer: str, limit_seconds: float, fail: Callable[[BaseException], None]) -> None:
+        self.stuck = ""  # A sentence that says that the loop is blocked far beyond the time limit.
+        self._consumer = consumer
+        self._limit_seconds = limit_seconds
+        self._fail = fail
+        self._loop = asyncio.new_event_loop()
+        self._closing = threading.Event()
+        self._thread = start_thread("redpaxos-asyncio", self._run)
+        if limit_seconds:
+            start_thread("redpaxos-asyncio-watch", self._watch)
+
+    def submit(self, coroutine: Coroutine[Any, Any, object]) -> Future[object]:
+        """Run a coroutine as a task, with the caller's context variables."""
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+
+    def call_soon(self, function: Callable[[], object]) -> None:
+        """Call a function on the loop, unless the loop is closed."""
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(function)
+
+    def blocking(self, function: Callable[..., object]) -> Callable[..., object]:
+        """Return a function for a worker with threads. It returns a future in place of this function's coroutine."""
+
+        def call(*arguments: object) -> object:
+            result = function(*arguments)
+            return self.submit(self._limited(result)) if asyncio.iscoroutine(result) else result
+
+        return call
+
+    def close(self, timeout_seconds: float) -> None:
+        """Cancel all tasks as asyncio.run() does at its end, and wait this long for them."""
+        self.call_soon(self._stop)
+        self._thread.join(timeout_seconds)
+
+    def _stop(self) -> None:
+        self._closing.set()
+        self._loop.stop()
+
+    async def _limited(self, coroutine: Any) -> object:
+        seconds = self._limit_seconds - min(self._limit_seconds / 10, _LEAD_SECONDS)
+        limit = asyncio.timeout(seconds or None)
+        try:
+            async with limit:
+                return await coroutine
+        except TimeoutError as error:
+            if not limit.expired():
+                raise
+            raise TimeoutError(f"the call exceeded its time limit of {self._limit_seconds:g} s") from error.__context__
+
+    def _run(self) -> None:
+        asyncio.set_event_loop(self._loop)
+        with asyncio.Runner(loop_factory=lambda: self._loop):
+            while not self._closing.is_set():
+                try:
+                    self._loop.run_forever()
+                except (SystemExit, KeyboardInterrupt) as error:  # A call that awaits the task gets the error too.
+                    self._fail(error)
+
+    def _watch(self) -> None:
+        """Notice if the loop is blocked. Its own timers cannot, and no time limit works meanwhile."""
+        overdue_seconds = self._limit_seconds + grace_seconds(self._limit_seconds)
+        while not self._closing.wait(_PING_SECONDS):
+            answered = threading.Event()
+            self.call_soon(answered.set)
+            # The second wait is for a process that was suspended as a whole.
+            if answered.wait(overdue_seconds) or answered.wait(_PING_SECONDS) or self._closing.is_set():
+                continue
+            line = "consumer %s: a worker is stuck until a call returns or it restarts: its event loop is blocked in %s"
+            stack = printable(describe_stack(self._thread.ident or 0, object))
+            _log.warning(line, self._consumer, stack, extra={"event": "worker_stuck"})
+            problem = "a call blocks its event loop far beyond the time limit"
+            self.stuck = f"the worker of consumer {self._consumer} is stuck: {problem}"
+            answered.wait()
+            self.stuck = ""
+            _log.info("consumer %s: a worker is no longer stuck", self._consumer, extra={"event": "warning_ended"})
