@@ -104,7 +104,8 @@ class _Stopping:
                 pass
             else:
                 return True
-            if (count := self._queued_count()) < queued_count or not self._actor.is_alive():
+            count = self._queued_count()
+            if count < queued_count or not self._actor.is_alive():
                 progress_at = monotonic()
             queued_count = count
             if monotonic() >= min(progress_at + idle_seconds, self._deadline):

@@ -9,7 +9,7 @@ from pathlib import Path
 import pykka
 import pytest
 
-from redpaxos.cli.user_code import hidden_file_warning
+from redpaxos.cli.actor_process.user_code import hidden_file_warning
 from tests.cli.shops import OWN
 from tests.helpers.cluster import eventually
 from tests.helpers.command_line import Command

@@ -3,6 +3,7 @@
 Both
     base        handles signals, and shuts down
     loading     imports a user's code, and reports its errors
+    user_code   warns if an installed copy hides that code, and enables the loggers that it has disabled
     causes      says why the process fails, however that code has configured logging
     stopping    stops all Pykka actors and the process, even if some of them hang
 
