@@ -48,11 +48,12 @@ scenarios = pytest.mark.parametrize("scenario", SCENARIOS, ids=lambda each: "-".
 class Worker:
     """Has a fixed log instead of a cluster, and checks that only one thread at a time has its scheduler."""
 
+    is_stopping = True  # This only decides whether a dead actor is evidence against an entry.
+
     def __init__(self, switcher, receivers):
         self.options = checked_options(follow=False, can_interrupt=False, concurrency=len(receivers))
         self.receivers = receivers
-        self.stopped = Reply()
-        self.job = Job(KEYS, None, self.options, self.stopped, Reply(), 1, math.inf, 1000)
+        self.job = Job(KEYS, None, self.options, Reply(), Reply(), 1, math.inf, 1000)
         claim = SimpleNamespace(token=1, sure_until=lambda: math.inf)
         self._tenure = membership.Tenure(self.job, claim, AbandonedCalls("books", self.options), Streak("books"))
         self.scheduler = self._tenure.scheduler

@@ -11,7 +11,7 @@ import pykka
 import pytest
 
 import redpaxos.asyncio
-from redpaxos.consumers import scheduler, search
+from redpaxos.consumers import hand_off, scheduler, search
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.paxos.machines.kv.consumers import CLAIMS, Record, Shard, Suspect, shard_of
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
@@ -243,6 +243,19 @@ def test_an_entry_that_finds_a_helper_dead_is_blamed_unless_the_worker_stops(wor
     workers.billing = client.consumer("billing")
     assert run_actor(workers, ask_helper)
     assert record_of(client).suspects == {shard_of("order/0"): {1: Suspect(exit_count=1)}}
+
+
+def test_a_shutdown_that_stops_a_helper_before_its_receiver_blames_no_entry(workers, client, monkeypatch):
+    def ask_helper(entry):
+        actor.stop(block=False)
+        raise pykka.ActorDeadError
+
+    monkeypatch.setattr(hand_off, "wait_for", lambda *_: actor.actor_stopped.wait(SECONDS))
+    workers.append(1)
+    actor = type("Cook", (pykka.ThreadingActor,), {"on_receive": staticmethod(ask_helper)}).start()
+    with pytest.raises(pykka.ActorDeadError):
+        workers.billing.run(actor.ask)
+    assert not record_of(client).suspects
 
 
 def test_an_exception_that_propagates_from_a_function_blames_no_entry(workers, client):
