@@ -91,26 +91,11 @@ def test_each_child_of_celery_connects_for_itself(nodes, tmp_path):
 # ---- the outbox ------------------------------------------------------------------------------------------------------
 
 
-class Transactions:
-    """A connection of psycopg whose `with` block is a transaction, as in sqlite3."""
-
-    def __init__(self, connection):
-        self.execute = connection.execute
-        self.close = connection.close
-
-    def __enter__(self):
-        self.execute("BEGIN")
-
-    def __exit__(self, kind, *_):
-        self.execute("ROLLBACK" if kind else "COMMIT")
-
-
 @pytest.fixture(params=["SQLite", pytest.param("PostgreSQL", marks=pytest.mark.needs("PostgreSQL"))])
 def outbox(request, tmp_path):
     """Return a function that gives the page's functions a new connection to one database."""
     program = block_with(PAGE, "def relay")
-    schema = re.search(r'"""(.*?)"""', program, re.DOTALL)[1]
-    source = program[: program.index("shop = ")] + program[program.index("def order") : program.index("with redpaxos")]
+    source = re.sub(r"(?m)^shop = .*", "", program[: program.index("with redpaxos")])
     opened = []
 
     def load():
@@ -125,13 +110,9 @@ def outbox(request, tmp_path):
             import psycopg  # It needs PostgreSQL's client library.
 
             host = held.enter_context(postgresql_server())
-            schema, source = schema.replace("INTEGER", "BIGSERIAL"), source.replace("?", "%s")
-
-            def connect():
-                return Transactions(psycopg.connect(host=host, user="postgres", autocommit=True))
-
-        for statement in schema.split(";")[:-1]:
-            load().shop.execute(statement)
+            for old, new in (("INTEGER", "BIGSERIAL"), ("?", "%s"), ("with shop:", "with shop.transaction():")):
+                source = source.replace(old, new)
+            connect = partial(psycopg.connect, host=host, user="postgres", autocommit=True)
         yield load
         for connection in opened:
             connection.close()
