@@ -104,6 +104,8 @@ class ProposingPaused(Struct):
     ticks_left: int
     # Whether `TakeOver` or `Resigned` was sent. From then on the transferee may lead, even if this node never knows.
     is_take_over_sent: bool = False
+    # As in TakeOver.
+    has_drained: bool = False
 
 
 class LeadershipTransfer:
@@ -261,13 +263,18 @@ class LeadershipTransfer:
         if not self._is_hung and self._awaits_copies(source):
             # Each tick asks again, and so brings another `Ready`.
             return Effects(timers=(self._timer,)) if was_idle else NOTHING
-        self.phase = ProposingPaused(source, self._take_over_ticks, is_take_over_sent=self._is_hung)
+        awaited_number = self.phase.awaited_number if isinstance(self.phase, AwaitingReady) else None
+        has_drained = awaited_number is not None and not self._copies.is_waiting_through(awaited_number)
+        self.phase = ProposingPaused(
+            source, self._take_over_ticks, is_take_over_sent=self._is_hung, has_drained=has_drained
+        )
         pause = Effects(
             timers=(self._timer,), send_local=(SlotsAwaited(self._proposer.next_slot), PauseProposing(source))
         )
         if not self._is_hung:
             return pause
-        return pause + sending(EVERYONE, Resigned(self._ballot, source)) + sending_local(StepDown())
+        resigned = Resigned(self._ballot, source, self._copies.last_checksum)
+        return pause + sending(EVERYONE, resigned) + sending_local(StepDown())
 
     def _awaits_copies(self, transferee: str) -> bool:
         """Keep the phase AwaitingReady while proposals that the transferee may lack are pending. Return whether so."""
@@ -309,7 +316,7 @@ class LeadershipTransfer:
         return self._send_take_over(phase)
 
     def _send_take_over(self, phase: ProposingPaused) -> Effects:
-        take_over = TakeOver(self._ballot, self._copies.last_checksum)
+        take_over = TakeOver(self._ballot, self._copies.last_checksum, phase.has_drained)
         return Effects(send=(Send(phase.transferee, take_over),), timers=(self._timer,))
 
     def _following(self, leader: str) -> Effects:

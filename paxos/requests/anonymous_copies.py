@@ -7,6 +7,10 @@ A planned handover must neither lose nor double a proposal, so it uses their ord
 the same order, and the leader proposes them in that order. So the copies up to that of the leader's last decision are
 decided, and the later ones are not. The leader sends that decision's checksum, in case its values are trimmed too.
 
+Only values identify a copy's place in that order. If they repeat or copies are missing, the successor relies on the
+leader, which first commits what was waiting when the successor became ready (paxos/election/leadership_transfer.py).
+The successor then drops all doubtful copies. If the leader ran out of time, it rather doubles than loses one.
+
 A proposal that can conflict is never doubtful. Its copy is dropped, because it must not be committed after a refusal.
 """
 
@@ -39,8 +43,12 @@ class AnonymousCopies:
         self._decided_number = 0
         # The `last_checksum` of a leader that is handing over, or has handed over to this node. None otherwise.
         self.leader_checksum: int | None = None
+        # Whether that leader has committed what was waiting when this node became ready.
+        self.has_leader_drained = False
         # Whether any copy may be doubtful.
         self.has_doubts = False
+        # Whether a decision may have been matched to the wrong doubtful copy, or to none.
+        self._is_order_unknown = False
 
     def new_key(self) -> Key:
         """Return the key for a new copy."""
@@ -56,6 +64,10 @@ class AnonymousCopies:
         request.is_doubtful = True
         self.has_doubts = True
 
+    def note_overflow(self) -> None:
+        """Record a copy for which there was no room."""
+        self._is_order_unknown = True
+
     def note_executed(self, command: LogCommand, request: WaitingCommand | None) -> None:
         """Record a command without an id that was executed with its values, and its copy if that has arrived."""
         if not is_plain(command):
@@ -64,6 +76,7 @@ class AnonymousCopies:
         self.is_last_trimmed = False
         if request is not None and isinstance(request.key, tuple):
             (self._decided_number,) = request.key
+            self._is_order_unknown |= request.is_doubtful and not request.is_unique
 
     def note_late(self, command: LogCommand) -> None:
         """Record a copy that has arrived after its decision."""
@@ -73,18 +86,23 @@ class AnonymousCopies:
     def resolve(self) -> list[WaitingCommand]:
         """End all doubts, because this node is about to propose. Return the copies that it must drop."""
         doubtful = {number: request for number, request in self._numbered() if request.is_doubtful}
+        decided_number = self._last_decided(doubtful)
         self.has_doubts = False
+        self._is_order_unknown = False
         for request in doubtful.values():
             request.is_doubtful = False
-        if self.leader_checksum is None:
-            return list(doubtful.values())
-        decided_number = self._decided_number
-        if self.is_last_trimmed:
-            equal = (
-                number for number, each in doubtful.items() if values_checksum(each.command) == self.leader_checksum
-            )
-            decided_number = max(equal, default=decided_number)
         return [request for number, request in doubtful.items() if number <= decided_number]
+
+    def _last_decided(self, doubtful: dict[int, WaitingCommand]) -> int:
+        """Return the number up to which the doubtful copies count as decided."""
+        has_repeats = not all(request.is_unique for request in doubtful.values())
+        is_order_unknown = self._is_order_unknown or has_repeats
+        if self.leader_checksum is None or (is_order_unknown and self.has_leader_drained):
+            return self.last_number
+        if not self.is_last_trimmed:
+            return self._decided_number
+        equal = (number for number, each in self._numbered() if values_checksum(each.command) == self.leader_checksum)
+        return min(equal, default=self._decided_number)
 
     def _numbered(self) -> Iterator[tuple[int, WaitingCommand]]:
         return ((key[0], request) for key, request in self._waiting.by_key.items() if isinstance(key, tuple))

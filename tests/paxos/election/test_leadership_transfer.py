@@ -52,6 +52,7 @@ from tests.paxos.requests.command_handlers import Proposer
 
 SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, request_timeout_seconds=0.3)
 TICK = StartTimer(LEADERSHIP_TRANSFER, 0.05)
+TAKE_OVER = TakeOver(FIRST, has_drained=True)
 TAKE_OVER_TICKS = 4
 READY_TICKS = 6
 FLUSH_DECISIONS = sending_local(SlotsAwaited(0))  # The transferee needs the decisions that are held back.
@@ -101,7 +102,7 @@ def proposing_paused() -> LeadershipTransfer:
 def awaiting_takeover() -> LeadershipTransfer:
     """Return a leader that has told p2 to take over."""
     transfer = proposing_paused()
-    assert transfer.handle("p1", NothingInFlight()) == Effects(send=(Send("p2", TakeOver(FIRST)),), timers=(TICK,))
+    assert transfer.handle("p1", NothingInFlight()) == Effects(send=(Send("p2", TAKE_OVER),), timers=(TICK,))
     return transfer
 
 
@@ -151,7 +152,7 @@ def test_messages_that_may_be_lost_are_sent_again() -> None:
         == Effects(send=(Send("p2", AskReady(FIRST, 0)),), timers=(TICK,)) + FLUSH_DECISIONS
     )
     assert awaiting_takeover().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(
-        send=(Send("p2", TakeOver(FIRST)),), timers=(TICK,)
+        send=(Send("p2", TAKE_OVER),), timers=(TICK,)
     )
     assert proposing_paused().handle("p1", Expired(LEADERSHIP_TRANSFER)) == Effects(timers=(TICK,))
 
@@ -349,7 +350,7 @@ def test_a_stopping_leader_transfers_to_the_first_node_that_is_ready() -> None:
         == Effects(send=(Send(PROPOSERS, AskReady(FIRST, 0)),), timers=(TICK,)) + FLUSH_DECISIONS
     )
     transfer.handle("p3", Ready(FIRST))
-    assert transfer.phase == ProposingPaused("p3", TAKE_OVER_TICKS)
+    assert transfer.phase == ProposingPaused("p3", TAKE_OVER_TICKS, has_drained=True)
     transfer.handle("p1", NothingInFlight())
     transfer.handle("p1", Deposed(COMPETING_BALLOT))
     assert transfer.handle("p1", Following("p3")) == Effects(
@@ -435,7 +436,7 @@ def test_the_leader_first_commits_what_was_waiting_when_the_transferee_became_re
     node.execute(GREEN, ballot=FIRST)
     assert transfer.handle("p1", Expired(LEADERSHIP_TRANSFER)).send[0].message == AskReady(FIRST, 0)
     assert PauseProposing("p2") in transfer.handle("p2", Ready(FIRST, 2)).send_local
-    assert transfer.handle("p1", NothingInFlight()).send == (Send("p2", TakeOver(FIRST, values_checksum(GREEN))),)
+    assert transfer.handle("p1", NothingInFlight()).send == (Send("p2", TakeOver(FIRST, values_checksum(GREEN), True)),)
 
 
 def test_the_leader_waits_for_such_proposals_for_half_of_the_remaining_time():
@@ -445,6 +446,7 @@ def test_the_leader_waits_for_such_proposals_for_half_of_the_remaining_time():
         assert transfer.handle("p2", Ready(FIRST)) == NOTHING
         transfer.handle("p1", Expired(LEADERSHIP_TRANSFER))
     assert PauseProposing("p2") in transfer.handle("p2", Ready(FIRST)).send_local
+    assert transfer.handle("p1", NothingInFlight()).send == (Send("p2", TakeOver(FIRST, has_drained=False)),)
 
 
 def test_a_leader_that_stops_without_a_successor_names_its_last_decision():

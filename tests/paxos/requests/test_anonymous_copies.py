@@ -41,8 +41,8 @@ def execute_trimmed(node, commands):
         node.execute(outline_of(command), Trim(node.replica.next_revision + len(command.values), 1))
 
 
-def take_over(node, last=None):
-    node.receive(TakeOver(COMPETING_BALLOT, values_checksum(last) if last else 0), "p2")
+def take_over(node, last=None, *, has_drained=False):
+    node.receive(TakeOver(COMPETING_BALLOT, values_checksum(last) if last else 0, has_drained), "p2")
     node.lead()
     return node.proposed
 
@@ -101,6 +101,35 @@ def test_equal_values_are_proposed_once_each(node, commands):
     execute_trimmed(node, commands[:1] * 9)
     node.execute(commands[0])
     assert take_over(node, commands[0]) == commands[:1] * 3
+
+
+def test_one_repeated_value_doubles_no_copy_that_the_leader_has_committed(node, commands):
+    publish(node, [*commands, commands[0]])
+    execute_trimmed(node, commands)
+    node.execute(commands[0])
+    publish(node, later := commands[1:2])
+    assert take_over(node, commands[0], has_drained=True) == later
+
+
+def test_a_leader_that_ran_out_of_time_loses_no_equal_value(node, commands):
+    publish(node, commands[:1] * 5)
+    execute_trimmed(node, commands[:1])
+    assert take_over(node, commands[0]) == commands[:1] * 4
+
+
+def test_a_late_copy_of_the_last_trimmed_decision_shows_that_the_earlier_ones_are_decided(node, commands):
+    publish(node, commands[:2])
+    execute_trimmed(node, commands[:3])
+    publish(node, commands[2:3])
+    assert set(take_over(node, commands[2])).isdisjoint(commands[:2])
+
+
+def test_a_full_queue_doubles_no_copy_that_the_leader_has_committed(node, commands, monkeypatch):
+    monkeypatch.setattr("redpaxos.paxos.requests.commands._ANONYMOUS_COUNT", 3)
+    publish(node, commands)
+    execute_trimmed(node, commands[:4])
+    node.execute(commands[4])
+    assert take_over(node, commands[4], has_drained=True) == []
 
 
 def test_copies_that_have_waited_for_the_start_are_sorted_out_alike(node, commands):
