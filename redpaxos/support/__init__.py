@@ -5,6 +5,7 @@ durations       converts a timedelta to seconds
 extras          gives a released struct further attributes, without changing its fields
 former_paths    keeps the former names of modules importable
 imports         imports many modules without collecting garbage
+probe_limits    bounds the size, time and number of the requests that `probes` serves
 probes          a small HTTP server for probes and metrics
 schemes         tells the URLs of Redis from those of other brokers
 signatures      inspects a user's function without failing on its annotations

@@ -1,14 +1,16 @@
 """A small HTTP server for probes and metrics. No request changes anything, and none needs a password."""
 
+import io
 import socket
 import socketserver
-import threading
 from collections.abc import Callable
+from contextlib import suppress
 from functools import partial
 from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
-from typing import Any
+from typing import Any, cast
 
+from redpaxos.support.probe_limits import Connection, Connections, LimitError
 from redpaxos.support.threads import make_thread, start_thread
 
 Answer = tuple[HTTPStatus, str, bytes]
@@ -22,22 +24,21 @@ _HEADERS = {
 }
 # How often the server's thread checks whether it has to stop.
 _STOP_SECONDS = 0.1
-_CONNECTION_COUNT = 32
-"""Further connections are closed immediately, to reserve threads and file descriptors for the rest of the process."""
 
 
 class ProbeServer(socketserver.ThreadingTCPServer):
     """An HTTP server that listens once created, and serves after start(). Raises OSError if it cannot listen."""
 
     allow_reuse_address = True
-    request_queue_size = _CONNECTION_COUNT
+    # Connections wait in this queue while the port is full. If it overflowed, a probe would have to connect again.
+    request_queue_size = 512
+    wrong_method_status = HTTPStatus.NOT_IMPLEMENTED
 
     def __init__(self, host: str, port: int, answer: Callable[[str], Answer]) -> None:
         self.address_family = socket.AF_INET6 if ":" in host else socket.AF_INET
         super().__init__((host, port), _Handler)
         self.answer = answer
-        # Counts how many more connections may be served at the same time.
-        self._free_connections = threading.Semaphore(_CONNECTION_COUNT)
+        self._connections = Connections()
         self._thread = make_thread("redpaxos-http", partial(self.serve_forever, _STOP_SECONDS))
 
     def start(self) -> None:
@@ -47,32 +48,36 @@ class ProbeServer(socketserver.ThreadingTCPServer):
     def stop(self) -> None:
         """Stop answering, and free the port."""
         if self._thread.is_alive():
+            self._connections.stop()
             self.shutdown()
             self._thread.join()
         self.server_close()
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
-        """Accept a connection only below the connection limit. finish_request() releases the semaphore."""
-        return self._free_connections.acquire(blocking=False)
+        """Make room for a new connection."""
+        return self._connections.admit(request)
 
     def process_request(self, request: Any, client_address: Any) -> None:
         """Serve a connection on a redpaxos thread, which does not continue in a forked child."""
-        try:
-            start_thread("redpaxos-http-request", partial(self.process_request_thread, request, client_address))
-        except RuntimeError:
-            # No thread could be started.
-            self._free_connections.release()
-            raise
+        start_thread("redpaxos-http-request", partial(self.process_request_thread, request, client_address))
 
     def finish_request(self, request: Any, client_address: Any) -> None:
-        """Serve the request, and release the semaphore."""
-        try:
-            super().finish_request(request, client_address)
-        except ConnectionError:
-            # The client has disconnected.
-            return
-        finally:
-            self._free_connections.release()
+        """Read the request and send the response, or refuse a client that exceeds a limit."""
+        connection = self._connections[request]
+        with suppress(ConnectionError):  # The client has disconnected.
+            try:
+                connection.send(_Handler(cast(Any, connection), client_address, self).wfile.getvalue())
+            except LimitError as error:
+                self._connections.note_refusal(client_address[0], error)
+                if error.status is not None:
+                    head = f"HTTP/1.0 {error.status.value} {error.status.phrase}\r\nContent-Type: text/plain"
+                    body = f"{error}\n"
+                    connection.send(f"{head}\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
+
+    def shutdown_request(self, request: Any) -> None:
+        """Close a connection, even one whose thread could not start."""
+        self._connections.release(request)
+        super().shutdown_request(request)
 
 
 def verdict(problem: str) -> Answer:
@@ -82,10 +87,24 @@ def verdict(problem: str) -> Answer:
 
 
 class _Handler(BaseHTTPRequestHandler):
+    """Parses a request, and leaves the response in `wfile`."""
+
     server: ProbeServer
+    request: Connection
+    wfile: io.BytesIO
     server_version = "redpaxos"
     sys_version = ""
-    timeout = 5.0
+
+    def setup(self) -> None:
+        self.rfile = io.BufferedReader(self.request)
+        self.wfile = io.BytesIO()
+
+    def finish(self) -> None:
+        """Keep `wfile` open, because the server has yet to send it."""
+
+    def send_error(self, code: int, message: str | None = None, explain: str | None = None) -> None:
+        is_wrong_method = code == HTTPStatus.NOT_IMPLEMENTED
+        super().send_error(self.server.wrong_method_status if is_wrong_method else code, message, explain)
 
     def do_GET(self) -> None:
         """Send the response for the path, ignoring the query string. For HEAD, omit the body."""

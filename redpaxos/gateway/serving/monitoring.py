@@ -1,11 +1,12 @@
 """Serve the gateway's probes and metrics over HTTP. No request changes anything, and none needs a password.
 
-Unlike a node's server, this one runs on the event loop that it reports on. Any response thus proves liveness.
+Each answer is computed on the event loop that it reports on, so a successful one proves liveness.
 """
 
 import asyncio
+import socket
 from collections.abc import Iterator
-from contextlib import suppress
+from concurrent.futures import CancelledError
 from http import HTTPStatus
 from itertools import accumulate
 from typing import Protocol
@@ -16,9 +17,9 @@ from prometheus_client.registry import Collector
 
 from redpaxos.gateway.counts import CUT_REASONS, DURATION_BUCKETS
 from redpaxos.gateway.serving.shared import GatewayParts
+from redpaxos.support.probes import METRICS_TYPE, Answer, ProbeServer, verdict
 
-_REQUEST_SECONDS = 5.0
-_CONNECTION_COUNT = 32
+_ANSWER_SECONDS = 5.0
 
 PREFIX = "redpaxos_port_"
 METRICS = {
@@ -54,49 +55,49 @@ class Monitored(Protocol):
     async def why_not_ready(self) -> str: ...
 
 
-class GatewayMonitor:
-    """Answers /live, /ready and /metrics."""
+class GatewayMonitor(ProbeServer):
+    """Answers /live, /ready and /metrics on a socket that already listens. Create it on the gateway's event loop."""
 
-    def __init__(self, gateway: Monitored) -> None:
+    wrong_method_status = HTTPStatus.METHOD_NOT_ALLOWED
+
+    def __init__(self, listener: socket.socket, gateway: Monitored) -> None:
+        self._listener = listener
         self._gateway = gateway
-        self._connection_count = 0
+        self._loop = asyncio.get_running_loop()
+        host, port, *_ = listener.getsockname()
+        super().__init__(host, port, self._ask_loop)
 
-    async def serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Serve a connection's single request."""
-        self._connection_count += 1
+    def server_bind(self) -> None:
+        """Use the given socket instead of binding a new one."""
+        self.socket.close()
+        self.socket = self._listener
+
+    def _ask_loop(self, path: str) -> Answer:
+        answering = self._answer(path)
         try:
-            if self._connection_count <= _CONNECTION_COUNT:
-                with suppress(OSError, ValueError, asyncio.IncompleteReadError, asyncio.LimitOverrunError):
-                    async with asyncio.timeout(_REQUEST_SECONDS):
-                        writer.write(await self._response(await reader.readuntil(b"\r\n\r\n")))
-        finally:
-            self._connection_count -= 1
-            writer.close()
+            future = asyncio.run_coroutine_threadsafe(answering, self._loop)
+        except RuntimeError:  # The loop is closed.
+            answering.close()
+            return verdict("it is stopping")
+        try:
+            return future.result(_ANSWER_SECONDS)
+        except CancelledError:
+            return verdict("it is stopping")
+        except TimeoutError:
+            future.cancel()
+            return verdict("its event loop does not respond")
 
-    async def _response(self, request: bytes) -> bytes:
-        method, target, _ = request.split(b" ", 2)
-        status = HTTPStatus.METHOD_NOT_ALLOWED
-        content = b""
-        if method in (b"GET", b"HEAD"):
-            status, content = await self._answer(target.partition(b"?")[0])
-        head = (
-            f"HTTP/1.1 {status.value} {status.phrase}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n"
-            f"Content-Length: {len(content)}\r\nCache-Control: no-store\r\nConnection: close\r\n\r\n"
-        )
-        return head.encode() if method == b"HEAD" else head.encode() + content
-
-    async def _answer(self, path: bytes) -> tuple[HTTPStatus, bytes]:
+    async def _answer(self, path: str) -> Answer:
         match path:
-            case b"/live":
-                return HTTPStatus.OK, b"ok\n"
-            case b"/ready":
-                problem = await self._gateway.why_not_ready()
-                return HTTPStatus.SERVICE_UNAVAILABLE if problem else HTTPStatus.OK, f"{problem or 'ok'}\n".encode()
-            case b"/metrics":
+            case "/live":
+                return verdict(problem="")
+            case "/ready":
+                return verdict(await self._gateway.why_not_ready())
+            case "/metrics":
                 is_ready = not await self._gateway.why_not_ready()
-                return HTTPStatus.OK, generate_latest(_Scrape(self._gateway, is_ready=is_ready))
+                return HTTPStatus.OK, METRICS_TYPE, generate_latest(_Scrape(self._gateway, is_ready=is_ready))
             case _:
-                return HTTPStatus.NOT_FOUND, b"there are /metrics, /live and /ready\n"
+                return HTTPStatus.NOT_FOUND, "text/plain", b"there are /metrics, /live and /ready\n"
 
 
 class _Scrape(Collector):

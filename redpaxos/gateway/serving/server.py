@@ -92,7 +92,7 @@ class Gateway:
             held.callback(self.parts.embedded_redis.close)
             await self.parts.embedded_redis.start()
             if http is not None:
-                held.callback((await self._serve_http(http)).close)
+                self._serve_http(http, held)
             held.push_async_callback(self._cancel_tasks)
             self._start_background_tasks()
             accepting = self._start(self._accept(listener))
@@ -173,10 +173,12 @@ class Gateway:
         for connection in self._connections:
             connection.follow_users()
 
-    async def _serve_http(self, listener: socket.socket) -> asyncio.Server:
+    def _serve_http(self, listener: socket.socket, held: AsyncExitStack) -> None:
         from redpaxos.gateway.serving.monitoring import GatewayMonitor  # Prometheus's client is slow to import.
 
-        return await asyncio.start_server(GatewayMonitor(self).serve, sock=listener)
+        server = GatewayMonitor(listener, self)
+        held.push_async_callback(asyncio.to_thread, server.stop)
+        server.start()
 
     # ---- connections -------------------------------------------------------------------------------------------------
 
