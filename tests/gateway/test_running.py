@@ -15,6 +15,7 @@ from redpaxos.gateway import limits
 from redpaxos.gateway.passwords import verify_password
 from redpaxos.paxos.machines.kv.messages import SetQuota
 from redpaxos.testing import LocalCluster
+from redpaxos.version import __version__
 from tests.gateway.gateways import DEADLINE_SECONDS, ProcessGateway, ThreadGateway, children_of
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.processes import has_ended
@@ -53,6 +54,7 @@ def test_without_the_cluster_a_write_is_unknown_a_read_not_done_and_the_connecti
     metrics = fetch(gateway, "/metrics")[1].splitlines()
     assert 'redpaxos_port_commands_total{outcome="unknown"} 1.0' in metrics
     assert "redpaxos_port_connections 2.0" in metrics
+    assert f'redpaxos_port_build_info{{version="{__version__}"}} 1.0' in metrics
     assert fetch(gateway, "/")[0] == 404
 
 

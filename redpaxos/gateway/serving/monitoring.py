@@ -18,12 +18,14 @@ from prometheus_client.registry import Collector
 from redpaxos.gateway.counts import CUT_REASONS, DURATION_BUCKETS
 from redpaxos.gateway.serving.shared import GatewayParts
 from redpaxos.support.probes import METRICS_TYPE, Answer, ProbeServer, verdict
+from redpaxos.version import __version__
 
 _ANSWER_SECONDS = 5.0
 
 PREFIX = "redpaxos_port_"
 METRICS = {
     "ready": ("gauge", "", "1 if /ready returns 200."),
+    "build_info": ("gauge", "version", "Always 1. The label is the version of the redpaxos package."),
     "files_valid": ("gauge", "", "0 if the users file or the certificate was invalid when last changed."),
     "connections": ("gauge", "", "Open client connections."),
     "subscriptions": ("gauge", "", "Open subscriptions across all connections."),
@@ -110,6 +112,7 @@ class _Scrape(Collector):
         counts = gateway.parts.counts
         yield from PROCESS_COLLECTOR.collect()
         yield _plain("ready", self._is_ready)
+        yield _labelled("build_info", {__version__: 1})
         yield _plain("files_valid", gateway.has_valid_files)
         yield _plain("connections", gateway.connection_count)
         yield _plain("subscriptions", gateway.parts.messages.subscription_count)
@@ -131,8 +134,9 @@ def _plain(name: str, value: int) -> Metric:
 
 
 def _labelled(name: str, values: dict[str, int]) -> Metric:
-    _, label, text = METRICS[name]
-    family = CounterMetricFamily(PREFIX + name, text, labels=[label])
+    kind, label, text = METRICS[name]
+    make_family = CounterMetricFamily if kind == "counter" else GaugeMetricFamily
+    family = make_family(PREFIX + name, text, labels=[label])
     for key, value in values.items():
         family.add_metric([key], value)
     return family

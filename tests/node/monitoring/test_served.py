@@ -14,6 +14,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from redpaxos.admin.report import Report
 from redpaxos.node.metrics import METRICS
+from redpaxos.version import __version__
 from tests.helpers.cluster import MEMBERS, Cluster, eventually
 from tests.helpers.monitored_nodes import address_of, ask, logged
 
@@ -74,6 +75,11 @@ def test_metrics_follow_the_cluster(served):
 def test_the_metrics_have_the_round_trip_to_redis(served):
     cluster, _ = served
     assert 0 < metrics(cluster, "n1")["redpaxos_redis_round_trip_seconds"] < 1
+
+
+def test_the_metrics_have_the_version_of_the_package(served):
+    cluster, _ = served
+    assert f'redpaxos_build_info{{version="{__version__}"}} 1.0' in ask(cluster, "n1", "/metrics")[1].splitlines()
 
 
 def test_the_manual_has_each_metric_and_event_and_alerts_and_dashboard_use_only_these(served):
