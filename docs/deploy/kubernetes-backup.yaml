@@ -2,7 +2,7 @@
 # dated file and verifies it. The newest seven full backups are kept, plus the last one of each of seven days, all with
 # their incremental ones.
 #
-# Set both images below. Then apply this file, and run a first backup:
+# Set both images below to the nodes' image. Apply this file now and after each upgrade, and run a first backup:
 #
 #   kubectl apply -f kubernetes-backup.yaml
 #   kubectl create job --from=cronjob/redpaxos-backup first-backup

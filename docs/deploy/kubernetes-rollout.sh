@@ -4,7 +4,7 @@
 #   sh kubernetes-rollout.sh [--namespace NAME] [--context NAME]
 #
 # It evicts the outdated pods. Unlike a rolling update, an eviction obeys the disruption budget, so a ready pod stops
-# only while all others are ready. While a pod stays unready, the script waits: repair that pod, or set a working image
+# only while all others are ready. While a pod stays unready, the script waits: repair that pod, or apply a working image
 # and run the script again. If several pods are unready, the budget allows no eviction: `kubectl delete pod` those.
 # The script is safe to interrupt.
 set -eu

@@ -1,11 +1,13 @@
 # A template that runs your own actor beside the cluster of kubernetes.yaml. docs/kubernetes.md has the steps.
 #
-# The pods are only clients. They keep no data, so you can scale them freely.
+# The pods are only clients. They keep no data, so you can change `replicas` freely in this file.
 apiVersion: apps/v1
 kind: Deployment
 metadata:
   name: shop
 spec:
+  # Once an autoscaler or `kubectl scale` has changed the count, delete this line, or the next apply fails.
+  # Deleting it earlier scales down to one pod.
   replicas: 2
   # An old pod stops only after a new one is ready, so a build that cannot start replaces nothing.
   strategy:
@@ -31,7 +33,8 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       containers:
         - name: worker
-          image: registry.example/shop:latest
+          # Give each build a new tag. Applying an unchanged tag replaces no pod.
+          image: registry.example/shop:1
           args:
             - consumer
             - run

@@ -1,17 +1,19 @@
 # A template for three nodes and an application with a gateway sidecar.
 #
-# Build docker/Dockerfile, push the image to your registry, and name it below. Create the files and configure Redis as in
-# the production setup of docs/deployment.md, with redpaxos-0, redpaxos-1 and redpaxos-2 as the nodes' names. Then:
+# Build docker/Dockerfile, push the image to your registry, and name it below with its version as the tag. With `latest`,
+# any restart can change a pod's version. Create the files and configure Redis as in the production setup of
+# docs/deployment.md, with redpaxos-0, redpaxos-1 and redpaxos-2 as the nodes' names. Then:
 #
-#   kubectl create secret generic redpaxos --from-file=config.toml --from-file=ca.pem --from-file=secret \
+#   kubectl create secret generic redpaxos --save-config --from-file=config.toml --from-file=ca.pem --from-file=secret \
 #       --from-file=app.login --from-file=redpaxos-0.login --from-file=redpaxos-1.login --from-file=redpaxos-2.login
-#   kubectl apply -f kubernetes.yaml
+#   kubectl apply --server-side -f kubernetes.yaml
 #   kubectl exec redpaxos-0 -- redpaxos status
 #
 # Add the cluster ID to config.toml, so that empty volumes cannot start a second cluster. To update the secret, repeat the
 # first command with `--dry-run=client -o yaml | kubectl apply -f -`.
 #
-# After changing the image, or after `kubectl rollout restart statefulset/redpaxos`, run `sh kubernetes-rollout.sh`.
+# Change the image and `replicas` only in this file, because `kubectl set image` and `kubectl scale` make a later apply
+# fail. After applying a new image, or after `kubectl rollout restart statefulset/redpaxos`, run `sh kubernetes-rollout.sh`.
 #
 # Clients talk to Redis, not to these pods. The example at the end mounts the files that they need.
 apiVersion: v1

@@ -21,6 +21,8 @@ from tests.project.manual.pages import ROOT, blocks, read
 pytestmark = [pytest.mark.prove, pytest.mark.needs("Linux", "openssl")]
 
 (NAMES,) = re.findall(r'NAMES="(.+?)"', read("docs/kubernetes.md"))
+APPLY = "kubectl apply --server-side -f kubernetes.yaml -f kubernetes-worker.yaml"
+IMAGE = ".spec.template.spec.containers[0].image"
 SHOP = """
 import threading, pykka
 
@@ -30,7 +32,7 @@ class Kitchen(pykka.ThreadingActor):
             threading.Event().wait()
 
     def on_receive(self, entry):
-        if entry.value == "hang" and "{tag}" == "latest":
+        if entry.value == "hang" and "{tag}" == "1":
             threading.Event().wait()
         with open("{record}", "a") as record:
             record.write(f"{tag} {{entry.value}}\\n")
@@ -78,6 +80,9 @@ class Namespace:
 
     def tags(self, application=NODE):
         return [pod["spec"]["containers"][0]["image"].rpartition(":")[2] for pod in self.pods(application)]
+
+    def field(self, resource, path):
+        return self.run(f"kubectl get {resource} --output 'jsonpath={{{path}}}'")
 
     def await_ready(self):
         eventually(lambda: sum(map(is_ready, self.pods())) == 3, DEADLINE_SECONDS)
@@ -164,12 +169,56 @@ def test_a_rollout_keeps_the_quorum_even_with_a_broken_image(namespace, deployed
     assert namespace.run("kubectl exec redpaxos-2 -- redpaxos kv get colour --timeout 60").strip() == "blue"
 
 
+def test_after_an_upgrade_all_images_are_new_and_the_manifests_still_apply(namespace):
+    (rollout,) = steps("docs/kubernetes.md", test_a_rollout_keeps_the_quorum_even_with_a_broken_image)
+    backups = "kubectl apply -f kubernetes-backup.yaml"
+    namespace.run(f"{APPLY}; {backups}; : > kubernetes-rollout.sh")  # No pod becomes ready here.
+    namespace.run(f"{rollout}\n{backups} -f kubernetes-backup-reader.yaml")
+    namespace.run(f"sed -i 's/replicas: [23]/replicas: 5/; s/2560Mi/4608Mi/' kubernetes*.yaml; {APPLY}")
+    objects = namespace.run("kubectl get statefulsets,deployments,cronjobs --output yaml")
+    assert re.findall(r"image: \S+/redpaxos:(\S+)", objects) == ["TAG"] * 4
+    assert namespace.field("pod/redpaxos-backup-reader", ".spec.containers[0].image").endswith(":TAG")
+    assert namespace.field("statefulset/redpaxos deployment/shop", ".items[*].spec.replicas") == "5 5"
+
+
+@pytest.mark.parametrize("mistake", ["", f"{APPLY} --force-conflicts"], ids=["in conflict", "already reverted"])
+def test_a_cluster_that_was_changed_by_commands_returns_to_its_manifests(namespace, mistake):
+    (listing,) = steps("docs/kubernetes.md", test_a_cluster_that_was_changed_by_commands_returns_to_its_manifests)
+    namespace.run(f"{APPLY}; kubectl set image statefulset/redpaxos node=registry.example/redpaxos:2")
+    namespace.run("kubectl scale deployment shop --replicas 6")
+    eventually(lambda: namespace.field("statefulset/redpaxos", ".status.observedGeneration") == "2", DEADLINE_SECONDS)
+    eventually(lambda: len(namespace.pods()) == 3, DEADLINE_SECONDS)
+    namespace.run("kubectl delete pod redpaxos-0 redpaxos-1 redpaxos-2")
+    eventually(lambda: namespace.tags() == ["2"] * 3, DEADLINE_SECONDS)
+    assert "conflict" in namespace.run(f"! {APPLY} 2>&1")
+    namespace.run(mistake)
+    assert re.findall(r"^redpaxos-\d +\S+:(\S+)", namespace.run(listing), re.MULTILINE) == ["2"] * 3
+
+    def apply(tag, count, flag=""):
+        namespace.run(f"sed -i 's|/redpaxos:.*|/redpaxos:{tag}|' kubernetes.yaml")
+        namespace.run(f"sed -i 's/replicas: .*/replicas: {count}/' kubernetes-worker.yaml; {APPLY} {flag}")
+        assert namespace.field("statefulset/redpaxos", IMAGE).endswith(f":{tag}")
+        assert namespace.field("deployment/shop", ".spec.replicas") == str(count)
+
+    apply(2, 6, "--force-conflicts")
+    apply(2, 6)
+    apply(3, 4, "--force-conflicts")
+    apply(4, 3)
+
+
+def test_workers_that_something_else_scales_keep_their_count_without_the_line_for_replicas(namespace):
+    namespace.run(f"{APPLY}; kubectl scale deployment shop --replicas 6")
+    namespace.run(f"sed -i '/^  replicas:/d' kubernetes-worker.yaml\n{with_image('2')}{APPLY}")
+    assert namespace.field("deployment/shop", ".spec.replicas") == "6"
+    assert namespace.field("deployment/shop", IMAGE).endswith(":2")
+
+
 @pytest.fixture
 def handled(namespace, deployed):
     """Build three images of a worker, and return a function that lists the tag and value of each finished call."""
     record = namespace.pods_directory / "handled"
     record.touch()
-    for tag in ("latest", "hanging", "new"):
+    for tag in ("1", "hanging", "new"):
         image = namespace.pods_directory / "images" / tag
         image.mkdir(parents=True)
         (image / "shop.py").write_text(SHOP.format(tag=tag, record=record))
@@ -214,7 +263,7 @@ def test_a_worker_that_hangs_in_its_start_replaces_nothing(namespace, deployed, 
     place_orders(namespace, range(100, 150))
     eventually(lambda: len(handled()) >= 150, DEADLINE_SECONDS)
     assert sorted(int(line.split()[1]) for line in handled()) == list(range(150))
-    assert {line.split()[0] for line in handled()} == {"latest", "new"}
+    assert {line.split()[0] for line in handled()} == {"1", "new"}
 
 
 def test_a_stuck_worker_fails_its_liveness_probe_and_a_retry_resumes_its_streams(namespace, deployed, handled):
