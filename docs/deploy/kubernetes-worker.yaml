@@ -1,6 +1,17 @@
 # A template that runs your own actor beside the cluster of kubernetes.yaml. docs/kubernetes.md has the steps.
 #
 # The pods are only clients. They keep no data, so you can change `replicas` freely in this file.
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: shop
+spec:
+  # Draining hosts evicts one ready worker at a time. A worker that is not ready does not block a drain.
+  maxUnavailable: 1
+  unhealthyPodEvictionPolicy: AlwaysAllow
+  selector:
+    matchLabels: {app.kubernetes.io/name: shop}
+---
 apiVersion: apps/v1
 kind: Deployment
 metadata:
@@ -23,6 +34,8 @@ spec:
       # Services whose names begin with "redpaxos" would set variables that look like options.
       enableServiceLinks: false
       automountServiceAccountToken: false
+      # The pod's pause process becomes PID 1, and reaps the processes that your handler's subprocesses leave behind.
+      shareProcessNamespace: true
       # Keep this at least five seconds above --stop-timeout, or a deploy repeats entries.
       terminationGracePeriodSeconds: 40
       securityContext:

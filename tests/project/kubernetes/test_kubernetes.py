@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sysconfig
 from contextlib import ExitStack
+from urllib.error import HTTPError
 
 import pytest
 
@@ -211,6 +212,32 @@ def test_workers_that_something_else_scales_keep_their_count_without_the_line_fo
     namespace.run(f"sed -i '/^  replicas:/d' kubernetes-worker.yaml\n{with_image('2')}{APPLY}")
     assert namespace.field("deployment/shop", ".spec.replicas") == "6"
     assert namespace.field("deployment/shop", IMAGE).endswith(":2")
+
+
+def test_one_ready_worker_at_a_time_can_be_evicted_and_an_unready_one_always(namespace):
+    namespace.run("kubectl apply --server-side -f kubernetes-worker.yaml")
+    eventually(lambda: len(namespace.pods(WORKER)) == 2, DEADLINE_SECONDS)
+    assert all(pod["spec"]["shareProcessNamespace"] for pod in namespace.pods(WORKER))
+    first, second = (pod["metadata"]["name"] for pod in namespace.pods(WORKER))
+    pods = f"/api/v1/namespaces/{namespace.name}/pods"
+
+    def report(name, is_ready, healthy_count):
+        status = {"phase": "Running", "conditions": [{"type": "Ready", "status": str(is_ready)}]}
+        namespace.plane.request(f"{pods}/{name}/status", {"status": status}, "PATCH")
+        eventually(lambda: namespace.field("pdb/shop", ".status.currentHealthy") == healthy_count, DEADLINE_SECONDS)
+
+    def evict(name):
+        eviction = {"apiVersion": "policy/v1", "kind": "Eviction", "metadata": {"name": name}}
+        namespace.plane.request(f"{pods}/{name}/eviction", eviction, "POST")
+
+    report(first, True, "1")
+    report(second, True, "2")
+    evict(first)
+    with pytest.raises(HTTPError, match="429") as refusal:
+        evict(second)
+    refusal.value.close()
+    report(second, False, "0")
+    evict(second)
 
 
 @pytest.fixture
