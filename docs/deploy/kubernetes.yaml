@@ -1,7 +1,7 @@
 # A template for three nodes and an application with a gateway sidecar.
 #
-# Build docker/Dockerfile, push the image to your registry, and name it below with its version as the tag. With `latest`,
-# any restart can change a pod's version. Create the files and configure Redis as in the production setup of
+# Build docker/Dockerfile, push the image to your registry, and name it below with its version as the tag. With
+# `latest`, any restart can change a pod's version. Create the files and configure Redis as in the production setup of
 # docs/deployment.md, with redpaxos-0, redpaxos-1 and redpaxos-2 as the nodes' names. Then:
 #
 #   kubectl create secret generic redpaxos --save-config --from-file=config.toml --from-file=ca.pem --from-file=secret \
@@ -13,7 +13,8 @@
 # first command with `--dry-run=client -o yaml | kubectl apply -f -`.
 #
 # Change the image and `replicas` only in this file, because `kubectl set image` and `kubectl scale` make a later apply
-# fail. After applying a new image, or after `kubectl rollout restart statefulset/redpaxos`, run `sh kubernetes-rollout.sh`.
+# fail. After applying a new image, or after `kubectl rollout restart statefulset/redpaxos`, run
+# `sh kubernetes-rollout.sh`.
 #
 # Clients talk to Redis, not to these pods. The example at the end mounts the files that they need.
 apiVersion: v1
