@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from redpaxos import connect
+from redpaxos.version import __version__
 from tests.cli.shops import CLUSTER, OWN, Shop
 from tests.helpers.cluster import ACTORS, Cluster, eventually
 from tests.helpers.command_line import Command, lines_of, said
@@ -150,6 +151,8 @@ def test_the_metrics_count_calls_beside_the_applications_own(shop, tmp_path):
     expected = {"failures_total": 1, "call_seconds_count": 3, "call_seconds_bucket": 3, "ready": 1, "shop_ovens": 2}
     assert expected.items() <= metrics.items()
     assert metrics["call_seconds_sum"] > 0
+    assert metrics["build_info"] == 1
+    assert f'version="{__version__}"' in worker.get("/metrics")[1]
     assert worker.get("/")[0] == 404
     second = shop.run("Kitchen", "--http", worker.address())
     assert (second.await_end(), "cannot listen on" in second.last_line) == (2, True)
