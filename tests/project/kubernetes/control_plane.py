@@ -24,7 +24,7 @@ DEADLINE_SECONDS = 240
 _PREFIX = Path(__file__).parents[3] / "build/kubernetes"
 _PROGRAMS = _PREFIX / "bin"
 _PACKAGES = ("kubernetes-server", "kubernetes-client", "etcd")
-_CONTROLLERS = "statefulset,deployment,replicaset,disruption,serviceaccount,pvc-protection"
+_CONTROLLERS = "statefulset,deployment,replicaset,disruption,serviceaccount,pvc-protection,garbagecollector"
 
 
 def install() -> None:

@@ -323,3 +323,4 @@ def test_the_recovery_on_kubernetes_works_as_printed(namespace, deployed):
     assert namespace.run("kubectl exec redpaxos-1 -- redpaxos kv get colour --timeout 60").strip() == "blue"
     (second_id,) = re.findall(r"^cluster id: (\w+)", namespace.run(status), re.MULTILINE)
     assert second_id != first_id
+    namespace.run(f"sed -i 's/replicas: 3/replicas: 5/' kubernetes.yaml; {APPLY} --dry-run=server")
