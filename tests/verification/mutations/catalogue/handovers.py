@@ -8,7 +8,7 @@ _HANDOVER = "a planned handover neither loses nor doubles a proposal"
 MUTANTS = (
     Mutant(
         "a successor ignores the last decision of the leader that hands over",
-        "AnonymousCopies.resolve",
+        "AnonymousCopies._last_decided",
         "self.is_last_trimmed",
         "False",
         _HANDOVER,
@@ -16,11 +16,19 @@ MUTANTS = (
     ),
     Mutant(
         "a successor drops all doubtful copies after a planned handover",
-        "AnonymousCopies.resolve",
+        "AnonymousCopies._last_decided",
         "self.leader_checksum is None",
         "True",
         _HANDOVER,
         f"{_COPIES}::test_copies_that_are_newer_than_the_trimmed_commands_are_proposed",
+    ),
+    Mutant(
+        "a successor trusts the order of its copies although values repeat",
+        "AnonymousCopies._last_decided",
+        "self.has_leader_drained",
+        "False",
+        _HANDOVER,
+        f"{_COPIES}::test_one_repeated_value_doubles_no_copy_that_the_leader_has_committed",
     ),
     Mutant(
         "a leader hands over proposals that its successor may lack",
