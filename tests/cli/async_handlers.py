@@ -41,6 +41,9 @@ async def cook(entry):
         case "blocks":
             note("waiting")
             await_file("go")
+        case "blocks a thread":
+            note("waiting")
+            await asyncio.to_thread(await_file, "go")
         case "stubborn":
             while not os.path.exists("go"):
                 with suppress(asyncio.CancelledError):
@@ -85,6 +88,20 @@ def decorated(entry):
 @wraps(cook)
 def runs_its_own_loop(entry):
     return asyncio.run(cook(entry))
+
+
+@wraps(cook)
+def shielded(entry):
+    return asyncio.shield(cook(entry))
+
+
+async def _delegates(entry):
+    return cook(entry)
+
+
+@wraps(_delegates)
+def delegating(entry):
+    return _delegates(entry)
 
 
 partially = partial(_cook_with, "salt")

@@ -20,7 +20,7 @@ def short_grace(tmp_path):
     source = f"""
 from redpaxos.cli.actor_process import asyncio_thread
 from redpaxos.consumers import abandoned
-from {ASYNC} import cook
+from {ASYNC} import cook, runs_its_own_loop
 
 asyncio_thread._OVERDUE_SECONDS = abandoned._OVERDUE_SECONDS = 0
 """
@@ -44,7 +44,7 @@ def test_200_calls_are_tasks_on_one_event_loop(shop):
     assert "entries may repeat" not in worker.log.read_text()
 
 
-@pytest.mark.parametrize("name", ["decorated", "partially", "instance", "runs_its_own_loop"])
+@pytest.mark.parametrize("name", ["decorated", "partially", "instance", "runs_its_own_loop", "shielded", "delegating"])
 def test_a_coroutine_function_may_be_wrapped(shop, name):
     shop.order("tea", "soup")
     worker = shop.run(f"{ASYNC}:{name}", "--no-follow")
@@ -135,6 +135,26 @@ def test_a_call_that_ignores_its_cancellation_is_abandoned_and_the_others_contin
     shop.order("tea")
     worker.out.await_text("cooked tea")
     assert (worker.probes(), worker.end(signal.SIGTERM)) == ((200, 200), 0)
+
+
+def test_a_cancelled_call_gets_no_second_attempt_while_its_thread_runs(shop, tmp_path, short_grace):
+    shop.order("blocks a thread")
+    worker = shop.run(short_grace, "--time-limit", "0.5", "--concurrency", "2")
+    worker.await_ready()
+    eventually(lambda: errors_of(shop) != [])
+    assert (errors_of(shop)[0].partition(":")[0], worker.lines().count("waiting")) == ("AbandonedCallError", 1)
+    (tmp_path / "go").touch()
+    worker.log.await_text("has failed, so")
+
+
+@pytest.mark.usefixtures("short_grace")
+def test_a_decorator_that_runs_its_own_loop_can_be_stuck_like_any_function(shop, tmp_path):
+    shop.order("blocks")
+    worker = shop.run("hurried:runs_its_own_loop", "--time-limit", "0.5", "--retry-parked", "60")
+    eventually(lambda: worker.probes() == (503, 503))
+    worker.log.await_text(" in await_file (")
+    (tmp_path / "go").touch()
+    eventually(lambda: (errors_of(shop), shop.status().lag) == ([], 0))
 
 
 def test_restarts_park_an_entry_that_blocks_the_event_loop(shop, short_grace):

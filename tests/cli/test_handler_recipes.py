@@ -29,7 +29,8 @@ MODELS = """
 from django.db import models
 
 class Order(models.Model):
-    id = models.BigIntegerField(primary_key=True)
+    id = models.BigAutoField(primary_key=True)
+    revision = models.BigIntegerField(unique=True)
     item = models.TextField()
 """
 # Sentry's events go to standard output, and not to a server.
@@ -56,7 +57,7 @@ def test_django_handles_every_order_after_its_connections_were_ended(shop, age):
     import psycopg
 
     with postgresql_server() as host, psycopg.connect(host=host, user="postgres", autocommit=True) as admin:
-        admin.execute("CREATE TABLE sales_order (id BIGINT PRIMARY KEY, item TEXT)")
+        admin.execute("CREATE TABLE sales_order (id BIGSERIAL PRIMARY KEY, revision BIGINT UNIQUE, item TEXT)")
         for path, text in {
             "mysite/settings.py": SETTINGS.format(host=host, age=age),
             "sales/models.py": MODELS,

@@ -202,6 +202,21 @@ def test_after_a_retry_a_stream_waits_for_both_abandoned_calls(workers, client, 
     check_recovery(workers)
 
 
+def test_an_abandoned_future_outlasts_the_task_of_its_concurrent_call(workers):
+    async def main():
+        run = asyncio.create_task(billing.run(lambda entry: future, concurrency=2, **OPTIONS))
+        await asyncio.to_thread(workers.until, lambda status: len(status.parked) == 2)
+        future.set_result(None)
+        await asyncio.to_thread(workers.until, lambda status: not status.parked)
+        billing.stop()
+        await run
+
+    future, billing = Future(), redpaxos.asyncio.Consumer(workers.billing)
+    workers.drain()
+    workers.append(2)
+    asyncio.run(main())
+
+
 @pytest.mark.parametrize("batch", [None, 4])
 @pytest.mark.parametrize(("kind", "settle"), [(Future, "set_result"), (pykka.ThreadingFuture, "set")])
 def test_asyncio_limits_abandoned_futures_and_counts_their_late_successes(workers, kind, settle, batch):
