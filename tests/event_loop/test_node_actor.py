@@ -115,8 +115,9 @@ def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
             "_start_actor_loop",
         },
         "compatibility.py": {"_ActorStop", "_handle_receive", "_start_actor_loop", "_stop"},
-        # These are its own attributes, which have the names of two modules of Pykka.
+        # `_actor` and `_future` are our own attributes, which have the names of two modules of Pykka.
         "handlers.py": {"_actor", "_future"},
+        "cleanup.py": {"_actor", "_future", "_start_actor_loop"},
     }
     private = {name for file in Path(pykka.__file__).parent.glob("*.py") for name in private_names(file.read_text())}
     assert private & private_names("from pykka._envelope import Envelope")
@@ -133,6 +134,7 @@ def test_only_the_actors_their_command_and_the_handlers_of_consumers_import_pykk
         *CALLERS,
         ROOT / "redpaxos/cli/demo/application.py",
         ROOT / "redpaxos/support/actor_failures.py",
+        ROOT / "redpaxos/testing/leftovers.py",
     }
     assert {
         file for file in importers if file.parent not in (TEXTBOOK, ROOT / "redpaxos/cli/actor_process")
