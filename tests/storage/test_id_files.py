@@ -450,7 +450,7 @@ def test_the_files_need_no_shared_mapping(log, path, open_store, monkeypatch):
     mapping = mmap.mmap
 
     def private_only(descriptor, length, flags=mmap.MAP_SHARED, **options):
-        if flags & mmap.MAP_SHARED:
+        if descriptor != -1 and flags & mmap.MAP_SHARED:  # Memory without a file needs no file system.
             raise OSError(errno.ENODEV, os.strerror(errno.ENODEV))
         return mapping(descriptor, length, flags, **options)
 

@@ -67,7 +67,7 @@ MUTANTS = (
         "self._lowest_offer() < ID_RELEASE",
         "False",
         "a cluster turns only when no older node answers",
-        _TESTS + "test_four_of_five_members_generate_the_id_unless_an_older_node_answers_in_time",
+        _TESTS + "test_a_majority_generates_the_id_unless_an_older_node_answers_in_time",
     ),
     Mutant(
         "the log of a new cluster stays at release 1",
