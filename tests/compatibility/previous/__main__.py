@@ -38,6 +38,7 @@ def check_tests(release: Release, tree: Path, ids: list[str], *pytest_options: s
     """
     extract_all_but_package(release.commit, tree)
     environment = os.environ | {"PYTHONPATH": str(tree)}
+    environment.pop("PYTHONUNBUFFERED", None)  # As for today's manual (tests/project/manual/reader.py).
     # A child process of a test may keep this environment and directory, or drop them, as -I does.
     for options in ([], ["-I"]):
         probe = [sys.executable, *options, "-c", "import redpaxos; print(redpaxos.__file__)"]

@@ -105,6 +105,7 @@ class Reader:
         (scripts / "redis-cli").write_text(f'#!/bin/sh\nexec {shutil.which("redis-cli")} -p {server.port} "$@"\n')
         (scripts / "redis-cli").chmod(0o755)
         ours = {name: value for name, value in os.environ.items() if not name.startswith("REDPAXOS_")}
+        ours.pop("PYTHONUNBUFFERED", None)  # With it, another thread's log line can split the line of a print().
         path = os.pathsep.join((str(scripts), str(Path(python).parent), ours["PATH"]))
         self._environment = ours | {"PATH": path}
         self._histories = directory / "histories"
