@@ -95,6 +95,9 @@ class Backlogs:
         """Return the oldest entry that may start, or else a retry. Fresh entries that must wait move to backlogs."""
         fresh = self.fresh
         late = self._late
+        is_simple = late is None and not self._due and not self._paused
+        if is_simple and fresh and fresh[0].stream not in self.open and (not self.open or self._has_room()):
+            return fresh[0]  # The fast path.
         if late is not None:
             # A long late stream must leave memory for the others.
             feeds = [(fresh, self._due, WAITING_BYTES), (late.fresh, late.due, WAITING_BYTES // 2)]
