@@ -105,6 +105,8 @@ def test_a_start_that_hangs_says_where(shop, tmp_path):
 
 def test_a_start_that_hangs_can_be_stopped(shop):
     workers = [shop.run(each, "--stop-timeout", "0.1") for each in ("Late", "HungConstructor")]
+    # Late's constructor ignores SIGTERM, and its on_start() may begin before the process has taken the signal back.
+    eventually(lambda: "has not joined" in workers[0].get("/ready")[1])
     for worker in workers:
         worker.out.await_text("starting")
         assert worker.probes() == (200, 503)
