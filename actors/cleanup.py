@@ -1,8 +1,9 @@
 """Stop the Pykka actors that a test has started, and keep them from preventing the exit of the process."""
 
+import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from functools import cache, wraps
+from functools import cache, partial, wraps
 from time import monotonic
 from typing import Any, TypeAlias
 
@@ -20,6 +21,7 @@ _HUNG_SECONDS = 5.0
 _FURTHER_SECONDS = 1.0
 _BUSY_SECONDS = 20.0  # For a long queue, on_stop(), and the library's own actors.
 _POLL_SECONDS = 0.1
+_MADE_DAEMON = "is_daemon_for_redpaxos"
 
 _daemon_blocks: list[None] = []  # One item for each running block of daemon_actors().
 _given_up: set[str] = set()  # The URNs of the actors that have not stopped in time.
@@ -42,11 +44,27 @@ def _wrap_pykka() -> None:
 
     @wraps(start_loop)
     def start(self: pykka.ThreadingActor) -> None:
-        if _daemon_blocks:
-            vars(self)["use_daemon_thread"] = True
+        if _daemon_blocks and not self.use_daemon_thread:
+            vars(self).update(use_daemon_thread=True, _actor_loop=partial(_run_loop, self))
         start_loop(self)
 
     pykka.ThreadingActor._start_actor_loop = start  # type: ignore[method-assign]  # noqa: SLF001
+
+
+def _run_loop(actor: pykka.ThreadingActor) -> None:
+    """Run an actor on a thread that is a daemon against the wish of its class.
+
+    New threads inherit their starter's flag, and the exit must still wait for those that the actor starts. So this
+    clears the flag, which has no effect on a thread that already runs.
+    """
+    del vars(actor)["_actor_loop"]
+    vars(threading.current_thread()).update({"_daemonic": False, _MADE_DAEMON: True})
+    actor._actor_loop()  # noqa: SLF001
+
+
+def delays_exit(thread: threading.Thread) -> bool:
+    """Return whether Python waits for this thread before it exits."""
+    return not (thread.daemon or hasattr(thread, _MADE_DAEMON))
 
 
 class HungActorError(pykka.Timeout):

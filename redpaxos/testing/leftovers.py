@@ -13,7 +13,7 @@ from typing import Any
 import pykka
 import pytest
 
-from redpaxos.actors.cleanup import stop_or_name
+from redpaxos.actors.cleanup import delays_exit, stop_or_name
 from redpaxos.support.actor_failures import actor_of
 
 # How long the exit waits for the last calls and on_stop() hooks, after a session that has passed or failed.
@@ -47,7 +47,7 @@ class _Leftovers:
         deadline = monotonic() + (_FAILED_SECONDS if self._session.exitstatus else _PASSED_SECONDS)
         for thread in _actor_threads():
             thread.join(max(0.0, deadline - monotonic()))
-        if not all(each.daemon for each in _actor_threads()):
+        if any(map(delays_exit, _actor_threads())):
             sys.stdout.flush()
             sys.stderr.flush()
             os._exit(int(self._session.exitstatus))

@@ -117,7 +117,7 @@ def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
         "compatibility.py": {"_ActorStop", "_handle_receive", "_start_actor_loop", "_stop"},
         # `_actor` and `_future` are our own attributes, which have the names of two modules of Pykka.
         "handlers.py": {"_actor", "_future"},
-        "cleanup.py": {"_actor", "_future", "_start_actor_loop"},
+        "cleanup.py": {"_actor", "_actor_loop", "_future", "_start_actor_loop"},
     }
     private = {name for file in Path(pykka.__file__).parent.glob("*.py") for name in private_names(file.read_text())}
     assert private & private_names("from pykka._envelope import Envelope")

@@ -228,3 +228,22 @@ def test_it(redpaxos_actor_errors):
 """
     result, _ = run(pytester, tests)
     assert result.ret == 0
+
+
+@pytest.mark.parametrize("fixture", ["redpaxos_cluster", "redpaxos_network"])
+def test_the_exit_waits_for_a_thread_that_an_actor_has_started(pytester, fixture):
+    tests = f"""
+def report():
+    threading.main_thread().join()
+    time.sleep(0.5)
+    print("the report is written")
+
+class Reporter(pykka.ThreadingActor):
+    def on_start(self):
+        threading.Thread(target=report).start()
+
+def test_passes({fixture}):
+    Reporter.start().stop()
+"""
+    result, output = run(pytester, tests)
+    assert (result.ret, "the report is written" in output) == (0, True)
