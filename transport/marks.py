@@ -1,7 +1,9 @@
 """Put a *mark* among the payloads of a channel, at the same place for every subscriber.
 
 That needs a transport whose attribute `has_one_order` is true: all its subscribers receive the payloads of all channels
-in one order. A mark travels on a heartbeat channel, because an ACL may not let a subscriber publish on the marked one.
+in one order. The attribute may become false when the transport connects, and learns what its server is.
+
+A mark travels on a heartbeat channel, because an ACL may not let a subscriber publish on the marked one.
 """
 
 from redpaxos.transport.base import Deliver, Transport

@@ -11,6 +11,7 @@ successor replaces its copies with these.
 Without a mark, or if the two lists differ, the successor relies on the values (anonymous_copies.py).
 """
 
+from collections.abc import Callable
 from zlib import crc32
 
 from msgspec import Struct, msgpack
@@ -46,8 +47,8 @@ class Marks:
     def __init__(self, context: NodeContext, waiting: WaitingCommands) -> None:
         self._context = context
         self._waiting = waiting
-        # Set by the event loop if its transport can publish a mark.
-        self.is_supported = False
+        # Set by the event loop. Returns whether its transport can publish a mark.
+        self.is_supported: Callable[[], bool] = bool
         # The mark that the event loop must publish, or empty.
         self.due = b""
         # The last mark that this node has requested, until it arrives.
@@ -66,7 +67,7 @@ class Marks:
 
     def request(self) -> None:
         """Have a new mark published, if that is possible."""
-        if self.is_supported:
+        if self.is_supported():
             self.forget()
             self._requested_count += 1
             self.due = f"{self._context.node} {self._context.incarnation} {self._requested_count}".encode()
@@ -117,7 +118,7 @@ class Marks:
 
     def has_missed(self, take_over: TakeOver) -> bool:
         """Return whether this node may lack proposals that the leader leaves, as after a restart since the mark."""
-        return self.is_supported and take_over.leftovers is not None and take_over.leftovers.mark != self._mark
+        return self.is_supported() and take_over.leftovers is not None and take_over.leftovers.mark != self._mark
 
     def note_report(self, leftovers: Leftovers | None, next_slot: int) -> None:
         """Keep the leader's report if it describes the start of this node's list, and no later slot is executed."""
@@ -139,7 +140,7 @@ class Marks:
         left = [each for index, each in enumerate(self._arrivals) if index >= leftovers.count or index in pending]
         self.forget()
         if not leftovers.count:
-            # No checksum confirms the order, which a Redis Cluster does not keep. A refusal must stay final even then.
+            # No checksum confirms the order, which a proxy may not keep. A refusal must stay final even then.
             left = [each for each in left if is_plain(each.command) or (each.number,) in self._waiting.by_key]
         return [*leftovers.earlier, *((each.command, each.reply) for each in left if not each.is_too_large)]
 

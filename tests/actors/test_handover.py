@@ -2,6 +2,7 @@
 
 import threading
 import time
+from contextlib import ExitStack, closing
 
 import fakeredis
 import pykka
@@ -10,7 +11,9 @@ import pytest
 import redpaxos
 from redpaxos.actors import Accept, Acceptor, Proposer, memory_network, redis_network
 from redpaxos.node.node import retire
-from tests.helpers.inbox import wait_until
+from redpaxos.transport.marks import mark_channel
+from tests.helpers.inbox import Inbox, wait_until
+from tests.helpers.servers import RedisServer, free_port
 
 pytestmark = pytest.mark.slow
 
@@ -78,3 +81,27 @@ def test_a_planned_handover_commits_each_equal_value_once(network, cause):
         endpoint.close()
         wait_until(lambda: "last" in [each.value for each in client.log()], "all are committed", SECONDS)
         assert len(list(client.log())) == len(sent)
+
+
+@pytest.mark.server
+@pytest.mark.parametrize(("mode", "has_mark"), [("no", True), ("yes", False)])
+def test_no_mark_is_trusted_on_a_redis_cluster_whose_nodes_each_have_their_own_order(mode, has_mark):
+    with ExitStack() as stack:
+        server = stack.enter_context(RedisServer("--cluster-enabled", mode, "--cluster-port", str(free_port())))
+        network = redis_network(server.url)
+        stack.callback(pykka.ActorRegistry.stop_all)
+        Acceptor.start(network, "a1", ["a1"])
+        for name in ("p1", "p2"):
+            Proposer.start(network, name, ["a1"])
+        (successor,) = {"p1", "p2"} - {network.leader(timeout=SECONDS)}
+        client = stack.enter_context(redpaxos.connect(transport=network, cluster=network.cluster, timeout=SECONDS))
+        endpoint = stack.enter_context(closing(network()))
+        proposals = f"redpaxos:{network.cluster}:propose"
+        marks = Inbox()
+        endpoint.subscribe(mark_channel(proposals), marks.deliver)
+        endpoint.publish(proposals, b'{"value": "tick"}')
+        wait_until(lambda: list(client.log()), "the proposal is committed", SECONDS)
+        client.transfer_lead(successor)
+        endpoint.publish(mark_channel(proposals), b"end")
+        deliveries = marks.wait_until(lambda seen: (mark_channel(proposals), b"end") in seen)
+        assert (len(deliveries) > 1, len(list(client.log()))) == (has_mark, 1)

@@ -91,12 +91,10 @@ def ask(connection: Any, *command: str | bytes) -> Any:
         raise TransportDownError(f"cannot connect: {explain_failure(error, connection)}") from None
 
 
-def is_replica(connection: Any) -> bool:
-    """Return whether the server reports being a replica. A payload published on a replica reaches only that replica."""
-    reply = ask(connection, "HELLO", "2")  # This keeps RESP2, and lists the server's mode and role.
-    # In a Redis Cluster, replicas forward published messages.
-    fields = reply if isinstance(reply, list) else []
-    return b"replica" in fields and b"cluster" not in fields
+def ask_mode_and_role(connection: Any) -> list[object]:
+    """Return the words with which the server describes itself, such as b"cluster" and b"replica", or none."""
+    reply = ask(connection, "HELLO", "2")  # This keeps RESP2.
+    return reply if isinstance(reply, list) else []
 
 
 def close(connection: Any) -> None:

@@ -498,7 +498,7 @@ def test_the_leader_waits_for_its_mark_and_for_the_proposals_before_it():
     node, transfer = leading_with_a_waiting_proposal()
     node.execute(GREEN, ballot=FIRST)
     copies = node.handler.anonymous
-    copies.marks.is_supported = True
+    copies.marks.is_supported = lambda: True
     transfer.handle("client", REQUEST)
     assert transfer.handle("p2", Ready(FIRST)) == NOTHING
     node.publish(GREEN)

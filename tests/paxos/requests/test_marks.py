@@ -27,7 +27,7 @@ class Handover:
         self.successor = Proposer("p2", **settings)
         self.nodes = (self.leader, self.successor)
         self.marks = self.successor.handler.anonymous.marks
-        self.marks.is_supported = True
+        self.marks.is_supported = lambda: True
 
     def publish(self, *commands):
         for command in commands:
@@ -200,7 +200,7 @@ def takes_over(handover):
 def test_a_successor_that_has_restarted_since_the_mark_leaves_the_proposals_to_the_leader(handover):
     handover.leader.handler.anonymous.note_mark(b"mark")
     assert not takes_over(handover)
-    handover.marks.is_supported = False
+    handover.marks.is_supported = lambda: False
     assert takes_over(handover)
 
 
@@ -215,7 +215,7 @@ def test_a_successor_that_has_given_up_its_list_still_takes_over(handover):
 @pytest.mark.parametrize("has_proposals", [True, False])
 def test_a_leader_never_reports_the_mark_of_an_earlier_handover(handover, has_proposals):
     copies = handover.leader.handler.anonymous
-    copies.marks.is_supported = True
+    copies.marks.is_supported = lambda: True
     handover.mark()
     handover.publish(*[TICK] * has_proposals)
     number = copies.begin_drain()

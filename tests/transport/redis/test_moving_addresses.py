@@ -153,3 +153,11 @@ def test_failing_trial_connections_to_a_sentinels_primary_are_reported(stack, mo
     wait_until(lambda: "auth" in transport.stats().servers[0].connect_problem.lower(), "it reports the reason", 30.0)
     admin.config_set("requirepass", "")
     wait_until(lambda: not transport.stats().servers[0].connect_problem, "it reports the recovery", 30.0)
+
+
+def test_one_address_has_one_order_unless_it_belongs_to_a_cluster(stack, redis_server):
+    urls = (redis_server.url, with_all_slots(cluster_node(stack)).url)
+    transports = [opened(stack, url) for url in urls]
+    for each in transports:
+        assert_carries(each)
+    assert [each.has_one_order for each in transports] == [True, False]
