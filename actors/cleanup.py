@@ -55,16 +55,16 @@ def _run_loop(actor: pykka.ThreadingActor) -> None:
     """Run an actor on a thread that is a daemon against the wish of its class.
 
     New threads inherit their starter's flag, and the exit must still wait for those that the actor starts. So this
-    clears the flag, which has no effect on a thread that already runs.
+    clears the flag. Python has read it already, and does not wait for this thread.
     """
     del vars(actor)["_actor_loop"]
     vars(threading.current_thread()).update({"_daemonic": False, _MADE_DAEMON: True})
     actor._actor_loop()  # noqa: SLF001
 
 
-def delays_exit(thread: threading.Thread) -> bool:
-    """Return whether Python waits for this thread before it exits."""
-    return not (thread.daemon or hasattr(thread, _MADE_DAEMON))
+def was_made_daemon(thread: threading.Thread) -> bool:
+    """Return whether this is the thread of an actor that daemon_actors() has changed."""
+    return hasattr(thread, _MADE_DAEMON)
 
 
 class HungActorError(pykka.Timeout):

@@ -13,7 +13,7 @@ from typing import Any
 import pykka
 import pytest
 
-from redpaxos.actors.cleanup import delays_exit, stop_or_name
+from redpaxos.actors.cleanup import stop_or_name, was_made_daemon
 from redpaxos.support.actor_failures import actor_of
 
 # How long the exit waits for the last calls and on_stop() hooks, after a session that has passed or failed.
@@ -44,13 +44,31 @@ class _Leftovers:
             stopped += actors
             for problem in stop_or_name(actors):
                 sys.stderr.write(f"redpaxos: {problem}\n")
-        deadline = monotonic() + (_FAILED_SECONDS if self._session.exitstatus else _PASSED_SECONDS)
-        for thread in _actor_threads():
-            thread.join(max(0.0, deadline - monotonic()))
-        if any(map(delays_exit, _actor_threads())):
+        if _end_within(_actor_threads(), _FAILED_SECONDS if self._session.exitstatus else _PASSED_SECONDS):
+            return
+        # An actor hangs, so its on_stop() will never end the threads that it has started.
+        if not _end_within(_awaited_threads(), _FAILED_SECONDS):
             sys.stdout.flush()
             sys.stderr.flush()
             os._exit(int(self._session.exitstatus))
+
+
+def _end_within(threads: list[threading.Thread], seconds: float) -> bool:
+    deadline = monotonic() + seconds
+    for thread in threads:
+        thread.join(max(0.0, deadline - monotonic()))
+    return not any(each.is_alive() for each in threads)
+
+
+def _awaited_threads() -> list[threading.Thread]:
+    """Return the other threads that the exit waits for. gevent reads the flags of its greenlets only at the exit."""
+    native_ids = sys._current_frames().keys()  # noqa: SLF001 - it is documented.
+    others = set(threading.enumerate()) - {threading.main_thread(), threading.current_thread()}
+    return [
+        each
+        for each in others
+        if each.is_alive() and not (each.daemon or (was_made_daemon(each) and each.ident in native_ids))
+    ]
 
 
 def _remaining() -> list["pykka.ActorRef[Any]"]:
@@ -66,7 +84,7 @@ def _actor_threads() -> list[threading.Thread]:
         for frame, _ in walk_stack(innermost)
         if not _is_daemon(type(actor_of(frame)))
     }
-    return [each for each in threading.enumerate() if each.ident in ids]
+    return [each for each in threading.enumerate() if each.ident in ids or (was_made_daemon(each) and each.is_alive())]
 
 
 def _is_daemon(actor_class: type) -> bool:

@@ -1,5 +1,7 @@
 """pytest exits on every fixture, even if actors are left running or hang."""
 
+import sys
+
 import pytest
 
 pytest_plugins = ["pytester"]
@@ -247,3 +249,25 @@ def test_passes({fixture}):
 """
     result, output = run(pytester, tests)
     assert (result.ret, "the report is written" in output) == (0, True)
+
+
+@pytest.mark.parametrize("first_line", ["", "from gevent import monkey; monkey.patch_all()"], ids=["threads", "gevent"])
+def test_the_exit_does_not_wait_for_a_thread_that_only_a_hung_actor_would_end(pytester, first_line):
+    pytester.makepyfile(main=f"{first_line}\nimport pytest\nraise SystemExit(pytest.main(['-s']))")
+    tests = """
+class Polling(Kitchen):
+    def on_start(self):
+        self.closed = threading.Event()
+        threading.Thread(target=self.closed.wait).start()
+
+    def on_stop(self):
+        self.closed.set()
+
+def test_fails(redpaxos_cluster):
+    Polling.start().tell("soup")
+    assert False
+"""
+    pytester.makepyfile(HEAD + tests)
+    result = pytester.run(sys.executable, "main.py", timeout=60)
+    result.assert_outcomes(failed=1)
+    assert (result.ret, "did not stop" in result.stderr.str()) == (1, True)
