@@ -62,6 +62,11 @@ class Kubelet:
         container = self._containers.get(pod["metadata"]["uid"])
         return container is not None and _passes(container.liveness_url)
 
+    def runs_deleted_pod(self) -> bool:
+        """Return whether a process has outlived its pod. With a real kubelet, `kubectl delete` waits for its end."""
+        listed = self._plane.request(f"{self._path}/pods")["items"]
+        return bool(set(self._containers) - {pod["metadata"]["uid"] for pod in listed})
+
     def _run(self) -> None:
         try:
             while not self._stopped.wait(_POLL_SECONDS):
@@ -76,9 +81,10 @@ class Kubelet:
         pods = {pod["metadata"]["uid"]: pod for pod in listed if application_of(pod) in (NODE, WORKER)}
         self.ready_counts.append(sum(is_ready(pod) for pod in listed if application_of(pod) == NODE))
         for uid in self._containers.keys() - pods.keys():
-            process = self._containers.pop(uid).process
+            process = self._containers[uid].process
             process.terminate()
             process.wait()
+            del self._containers[uid]
         for uid, pod in pods.items():
             try:
                 if uid not in self._containers and not pod["spec"]["containers"][0]["image"].endswith(":broken"):

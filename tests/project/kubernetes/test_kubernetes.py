@@ -320,13 +320,14 @@ def test_a_stuck_worker_fails_its_liveness_probe_and_a_retry_resumes_its_streams
 
 
 def test_the_recovery_on_kubernetes_works_as_printed(namespace, deployed):
-    server, _ = deployed
+    server, kubelet = deployed
     rescue, restart_empty, restore = steps("docs/backup.md", test_the_recovery_on_kubernetes_works_as_printed)
     status = "kubectl exec redpaxos-0 -- redpaxos status --timeout 10 || true"
     (first_id,) = re.findall(r"^cluster id: (\w+)", namespace.run(status), re.MULTILINE)
     namespace.run(f"""sed -i '1i cluster_id = "{first_id}"' config.toml""")
     namespace.run("kubectl exec redpaxos-0 -- redpaxos status --check --node redpaxos-0 --timeout 60")
     namespace.run("kubectl delete pvc data-redpaxos-1 data-redpaxos-2; kubectl delete pod redpaxos-1 redpaxos-2")
+    eventually(lambda: not kubelet.runs_deleted_pod(), DEADLINE_SECONDS)
     namespace.run(rescue)
     load_users(namespace, server, "main2")
     namespace.run(restart_empty)
