@@ -144,6 +144,16 @@ def poll_behind_an_erasure(run, client):
         run.sleep(1.0)
 
 
+def _trim_past_the_learner(run, client):
+    """Drop slots that the learner lacks, and wait until it gives up its state."""
+    with cut_off(run.network, "l1"):
+        run.append(client, 1)
+        client.trim(client.propose("later").revision + 1)
+        truncate(client)
+        run.sleep(1.0)
+    run.sleep(8.0)
+
+
 @_seeded(snapshot_bytes=1, kept_log_bytes=1)
 def poll_behind_a_trim(run, client):
     """A stream is followed on a learner that misses its next entry, which is then trimmed."""
@@ -158,12 +168,7 @@ def poll_behind_a_trim(run, client):
         for _ in range(2):
             follower = run.threads.start(follow)
             run.sleep(0.3)
-            with cut_off(run.network, "l1"):
-                run.append(client, 1)
-                client.trim(client.propose("later").revision + 1)
-                truncate(client)
-                run.sleep(1.0)
-            run.sleep(8.0)
+            _trim_past_the_learner(run, client)
             if not follower.dead:
                 run.invariants.fail("progress", "a reader gets neither the next entry nor an error")
 
@@ -175,12 +180,7 @@ def outdated_heartbeat(run, client):
     without_heartbeats = partial(losing, run.network, lambda source, *rest: rest == ("l1", "Heartbeat"))
     run.append(client, 1)
     with losing(run.network, lambda source, target, kind: kind == "SnapshotPage"):
-        with cut_off(run.network, "l1"):
-            run.append(client, 1)
-            client.trim(client.propose("later").revision + 1)
-            truncate(client)
-            run.sleep(1.0)
-        run.sleep(8.0)
+        _trim_past_the_learner(run, client)
         run.append(client, 1)
         revision = run.log.entries[-1].revision
         with without_heartbeats() as delayed:
