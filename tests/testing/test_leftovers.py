@@ -237,7 +237,7 @@ def test_the_exit_waits_for_a_thread_that_an_actor_has_started(pytester, fixture
     tests = f"""
 def report():
     threading.main_thread().join()
-    time.sleep(0.5)
+    time.sleep(0.5)  # A daemon thread would not outlast this.
     print("the report is written")
 
 class Reporter(pykka.ThreadingActor):
