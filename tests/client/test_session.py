@@ -108,6 +108,9 @@ def test_a_watch_of_dropped_changes_raises(chronicle: Chronicle) -> None:
     try:
         for _ in range(20):
             group.kv.put("a", b"")
+        # A node that lags still has the first change, and may answer the watch.
+        for node in MEMBERS:
+            group.kv.get("a", node=node)
         with pytest.raises(HistoryLostError, match="changes of revision 1 are no longer kept"):
             next(group.kv.watch("", 1))
     finally:
