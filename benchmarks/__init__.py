@@ -6,14 +6,14 @@ tables show the median and the spread over the rounds. The raw cost of the disk 
 run.
 
 These commands, each after `python -m`, give the figures of docs/performance.md, in the order of that page. For `log`,
-`STREAMS_SERVER` names the program of Redis 8.8.
+`STREAMS_SERVER` names the program of Redis 8.8, and `--before` may name an older checkout to compare with.
 
     benchmarks jobs --rounds 5 --orders 20000
     benchmarks.work_queue writes                                   and `soak`
     benchmarks peers hosts --delay 0.25 --rounds 12 --seconds 0.2
     benchmarks peers main --only put --rounds 12 --seconds 0.5
     benchmarks events --rounds 12 --commands 50
-    benchmarks log --seconds 0.7 --entries 30000
+    benchmarks log --before . --seconds 0.7 --entries 30000
     benchmarks failover --rounds 20
     benchmarks actors --rounds 5
     benchmarks.large_log

@@ -156,6 +156,14 @@ def _older_checkout(before: Path) -> Checkout:
         raise click.BadParameter(str(error), param_hint="--before") from error
 
 
+_baseline_option = click.option(
+    "--before",
+    required=True,
+    type=click.Path(path_type=Path, exists=True),
+    help="The baseline: a checkout, or the Python of its environment.",
+)
+
+
 def _choose_plans(names: tuple[str, ...], load: str | None, delay_milliseconds: float | None) -> dict[str, Plan]:
     """Return the named plans, or all of them, filtered by load and delay."""
     plans = {name: PLANS[name].only(load) for name in names or PLANS}
@@ -225,6 +233,7 @@ def gateway(*, quick: bool, json_path: Path | None, data_dir: Path | None) -> No
 
 
 @main.command()
+@_baseline_option
 @click.option("--rounds", default=14, show_default=True, type=click.IntRange(2), help="For each comparison.")
 @click.option("--seconds", default=0.4, show_default=True, type=click.FloatRange(0.1), help="For each case and round.")
 @click.option(
@@ -238,13 +247,13 @@ def gateway(*, quick: bool, json_path: Path | None, data_dir: Path | None) -> No
     type=click.Path(path_type=Path, exists=True),
     help="Where the nodes' disks are.  [default: a temporary directory]",
 )
-def connections(*, rounds: int, seconds: float, json_path: Path | None, data_dir: Path | None) -> None:
-    """Compare one shared gateway connection with 100, and a single lock with 0.5.0. It takes a minute."""
+def connections(*, before: Path, rounds: int, seconds: float, json_path: Path | None, data_dir: Path | None) -> None:
+    """Compare one shared gateway connection with 100, and a single lock with a baseline. It takes a minute."""
     from benchmarks.connections import connections_table, run_connections
 
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
     with console.status("starting") as status:
-        outcome = run_connections(rounds, seconds, status.update, data_dir)
+        outcome = run_connections(_older_checkout(before), rounds, seconds, status.update, data_dir)
     console.print("\n".join(f"{what:>30}  {value}" for what, value in outcome.conditions.items()))
     click.echo(f"\n{connections_table(outcome)}")
     write_json(outcome, json_path or _RESULTS / "connections.json")
@@ -316,11 +325,7 @@ def jobs(*, rounds: int, orders: int, large_log: int, json_path: Path | None, da
 
 @main.command()
 @click.argument("rows", metavar="[ROW]...", type=click.Choice(ROW_NAMES), nargs=-1)
-@click.option(
-    "--before",
-    type=click.Path(path_type=Path, exists=True),
-    help="The baseline: a checkout, or the Python of its environment.  [default: the wheel of 0.5.0]",
-)
+@_baseline_option
 @click.option("--rounds", default=10, show_default=True, type=click.IntRange(1), help="Each starts new clusters.")
 @click.option("--seconds", default=0.4, show_default=True, type=click.FloatRange(0.1), help="For each case and round.")
 @click.option("--entries", default=1_000_000, show_default=True, type=click.IntRange(10), help="For `growth`.")
@@ -339,7 +344,7 @@ def jobs(*, rounds: int, orders: int, large_log: int, json_path: Path | None, da
 def published(
     *,
     rows: tuple[str, ...],
-    before: Path | None,
+    before: Path,
     rounds: int,
     seconds: float,
     entries: int,
@@ -347,7 +352,7 @@ def published(
     json_path: Path | None,
     data_dir: Path | None,
 ) -> None:
-    """Compare published proposals, puts and locks with 0.5.0.
+    """Compare published proposals, puts and locks with a baseline.
 
     \b
     published-1, published-1000  proposals on the JSON channel, with this many in flight
@@ -358,7 +363,7 @@ def published(
     growth-before                the same for the baseline; only if named, since it takes minutes
     """
     plan = Published(rows or DEFAULT_ROWS, rounds, seconds, entries, delay / 1000)
-    baseline = _older_checkout(before) if before else None
+    baseline = _older_checkout(before)
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
     with console.status("starting") as status:
         outcome = run_published(plan, baseline, status.update, data_dir)
@@ -368,11 +373,7 @@ def published(
 
 
 @main.command()
-@click.option(
-    "--before",
-    type=click.Path(path_type=Path, exists=True),
-    help="The baseline: a checkout, or the Python of its environment.  [default: the wheel of 0.7.0]",
-)
+@_baseline_option
 @click.option("--rounds", default=8, show_default=True, type=click.IntRange(1), help="Each starts all systems anew.")
 @click.option("--seconds", default=1.0, show_default=True, type=click.FloatRange(0.1), help="For each case and round.")
 @click.option("--entries", default=50_000, show_default=True, type=click.IntRange(1), help="How many are read.")
@@ -390,7 +391,7 @@ def published(
 )
 def log(
     *,
-    before: Path | None,
+    before: Path,
     rounds: int,
     seconds: float,
     entries: int,
@@ -398,12 +399,12 @@ def log(
     json_path: Path | None,
     data_dir: Path | None,
 ) -> None:
-    """Compare published proposals, batches and reads with 0.7.0, NATS JetStream, and the Streams of Redis and Valkey.
+    """Compare published proposals, batches and reads with a baseline, NATS JetStream, and Redis and Valkey Streams.
 
     The variables NATS_SERVER and STREAMS_SERVER choose other programs than the installed ones. Streams needs WAITAOF,
     which came with Redis 7.2.
     """
-    baseline = _older_checkout(before) if before else None
+    baseline = _older_checkout(before)
     console = Console(stderr=True, highlight=False, markup=False, soft_wrap=True)
     with console.status("starting") as status:
         outcome = run_log(Log(rounds, seconds, entries, ids), baseline, status.update, data_dir)

@@ -1,4 +1,4 @@
-"""Compare one shared gateway connection with many, and a single lock with 0.5.0: `python -m benchmarks connections`.
+"""Compare one shared gateway connection with many, and a lock with a baseline: `python -m benchmarks connections`.
 
 Each version has its own nodes, Redis and gateway. The two sides of a row alternate, and each ratio is taken within a
 round. The load runs in this process.
@@ -18,7 +18,7 @@ from benchmarks.conditions import gather
 from benchmarks.load.gateway_load import library_lock, lock_rate, native_lock
 from benchmarks.report import markdown
 from benchmarks.rounds import opened
-from benchmarks.systems.checkout import BASELINE_WHEEL, THIS_CHECKOUT, Checkout, unpack_wheel
+from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout
 from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
 from tests.gateway.gateways import ProcessGateway
 
@@ -44,7 +44,11 @@ class Outcome(Struct, frozen=True):
 
 
 def run_connections(
-    round_count: int, seconds: float, report_progress: Callable[[str], None], data_directory: Path | None
+    baseline: Checkout,
+    round_count: int,
+    seconds: float,
+    report_progress: Callable[[str], None],
+    data_directory: Path | None,
 ) -> Outcome:
     """Start both versions, and measure them. `report_progress` receives progress messages."""
 
@@ -65,20 +69,20 @@ def run_connections(
     with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary:
         directory = Path(temporary)
         outcome = Outcome(gather(directory) | {"rounds": f"{round_count} of {seconds} s a case"})
-        with _gateway(THIS_CHECKOUT, "gateway", directory / "ours") as ours:
+        with _gateway(THIS_CHECKOUT, directory / "ours") as ours:
             # Measure single locks first, while both clusters have the same history.
-            with _gateway(unpack_wheel(BASELINE_WHEEL, directory / "wheel"), "port", directory / "old") as old:
-                outcome.rows.extend(compare("a lone lock ÷ 0.5.0", (ours, 1, 1), (old, 1, 1)))
+            with _gateway(baseline, directory / "old") as old:
+                outcome.rows.extend(compare("a lone lock ÷ baseline", (ours, 1, 1), (old, 1, 1)))
             label = f"{_TASK_COUNT} tasks: one connection ÷ {_TASK_COUNT}"
             outcome.rows.extend(compare(label, (ours, _TASK_COUNT, 1), (ours, _TASK_COUNT, _TASK_COUNT)))
         return outcome
 
 
 @contextmanager
-def _gateway(checkout: Checkout, command: str, directory: Path) -> Iterator[int]:
+def _gateway(checkout: Checkout, directory: Path) -> Iterator[int]:
     """Run a cluster and a gateway of this checkout, and yield the gateway's TCP port."""
     cluster = RedpaxosCluster(directory, checkout=checkout, client_count=0)
-    program = (*checkout.prefix, checkout.python, "-m", "redpaxos", command)
+    program = (*checkout.prefix, checkout.python, "-m", "redpaxos", "gateway")
     with opened([cluster]), ProcessGateway(cluster.url, CLUSTER, program=program) as gateway:
         yield gateway.number
 

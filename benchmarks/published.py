@@ -27,7 +27,7 @@ from benchmarks.peers.roster import OURS, Setting
 from benchmarks.report import markdown
 from benchmarks.rounds import opened
 from benchmarks.systems.base import Route, direct, measure
-from benchmarks.systems.checkout import BASELINE_WHEEL, THIS_CHECKOUT, Checkout, unpack_wheel
+from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout
 from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
 from redpaxos.admin.health import Health
 
@@ -90,17 +90,17 @@ class Outcome(Struct, frozen=True):
 
 
 def run_published(
-    plan: Plan, baseline: Checkout | None, report_progress: Callable[[str], None], data_directory: Path | None
+    plan: Plan, baseline: Checkout, report_progress: Callable[[str], None], data_directory: Path | None
 ) -> Outcome:
-    """Measure the plan's rows. The default baseline is 0.5.0."""
+    """Measure the plan's rows."""
     with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary:
         directory = Path(temporary)
         outcome = Outcome(gather(directory))
         outcome.conditions["rounds"] = f"{plan.round_count} of {plan.seconds} s a case"
-        outcome.conditions[_BASELINE] = str(baseline.directory) if baseline else BASELINE_WHEEL.name
+        outcome.conditions[_BASELINE] = str(baseline.directory)
         if is_memory(directory):
             outcome.conditions["WARNING"] = "the data is in memory: name a directory on a disk with --data-dir"
-        checkouts = {OURS: THIS_CHECKOUT, _BASELINE: baseline or unpack_wheel(BASELINE_WHEEL, directory / "wheel")}
+        checkouts = {OURS: THIS_CHECKOUT, _BASELINE: baseline}
         outcome.conditions["link delay"] = f"{plan.delay_seconds * 1000:g} ms"
         with _links(plan.delay_seconds, directory) as route:
             _compare(plan, checkouts, Setting(directory, route=route), report_progress, outcome)

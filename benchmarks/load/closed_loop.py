@@ -7,7 +7,6 @@ command has an id, so a retried command is executed only once.
 import itertools
 import secrets
 from collections import Counter
-from operator import attrgetter
 
 from benchmarks.load.base import Window
 from benchmarks.measuring import Job, Sample, histogram
@@ -15,15 +14,9 @@ from redpaxos.channels.names import Channels
 from redpaxos.paxos.consensus.first_ballots import first_ballot_owner
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages import codec
-from redpaxos.paxos.messages.codec import Codec, Envelope
+from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit, WireMessage
 from redpaxos.paxos.values import Command
-
-# The loads also run on the baseline wheels, where this class and the envelope's field have other names.
-_GroupMessage = vars(codec).get("GroupMessage") or vars(codec)["Letter"]
-_messages_of = attrgetter("letters" if "letters" in Envelope.__struct_fields__ else "messages")
-
 
 Frame = tuple[str, bytes]
 """A channel, and the payload to publish on it."""
@@ -61,7 +54,7 @@ class Participant:
 
     def encode(self, channel: str, number: int, group: str, message: WireMessage) -> bytes:
         """Encode a frame with this sequence number."""
-        messages = (_GroupMessage(group, message),)
+        messages = (GroupMessage(group, message),)
         return self._codec.encode(
             Envelope(self._cluster, self.name, "", "", self._incarnation, number, messages), channel
         )
@@ -69,7 +62,7 @@ class Participant:
     def open(self, channel: str, payload: bytes) -> tuple[str, list[WireMessage]]:
         """Decode a frame, and return its sender and its messages."""
         envelope = self._codec.decode(payload, channel)
-        return envelope.source, [item.message for item in _messages_of(envelope)]
+        return envelope.source, [item.message for item in envelope.messages]
 
 
 class ClosedLoop:

@@ -25,7 +25,7 @@ from benchmarks.log.streams import StreamsLog, find_streams_servers
 from benchmarks.peers.roster import OURS
 from benchmarks.published import compared
 from benchmarks.report import markdown
-from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, unpack_wheel
+from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout
 from benchmarks.systems.processes import ProcessError
 from tests.helpers.cluster import ACTORS, NODES
 
@@ -36,7 +36,6 @@ LETTERS, DOCUMENTS = "200 values of 4 KiB in flight, one repeated letter", "200 
 IN_STREAMS = "1,000 proposals to 4,096 streams in flight"
 SUBSCRIBED = "actors with a subscriber"
 
-_BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/compatibility/release_7/redpaxos-0.7.0-py3-none-any.whl"
 _LOADS = {
     SINGLES: Load(1000),
     BATCHES: Load(10, 100),
@@ -49,8 +48,8 @@ _ACTOR_LOADS = {
     "1,000 proposals": Load(1000),
     "1,000 documents of 1 KiB": Load(1000, value=order_document(1024)),
 }
-# The baseline has no streams, and Debian's JetStream has no atomic batches. The filled log runs only one load.
-_LEFT_OUT = {BASELINE: (IN_STREAMS,), JETSTREAM: (BATCHES, IN_STREAMS), FILLED: tuple(_LOADS.keys() - {SINGLES})}
+# Debian's JetStream has no atomic batches. The filled log runs only one load.
+_LEFT_OUT = {JETSTREAM: (BATCHES, IN_STREAMS), FILLED: tuple(_LOADS.keys() - {SINGLES})}
 _WARM_UP_SECONDS = 0.2
 # A system keeps working for a moment after its load.
 _PAUSE_SECONDS = 0.15
@@ -78,18 +77,18 @@ class Outcome(Struct, frozen=True):
 
 
 def run_log(
-    plan: Plan, baseline: Checkout | None, report_progress: Callable[[str], None], data_directory: Path | None
+    plan: Plan, baseline: Checkout, report_progress: Callable[[str], None], data_directory: Path | None
 ) -> Outcome:
-    """Measure all loads. The default baseline is 0.7.0."""
+    """Measure all loads."""
     with tempfile.TemporaryDirectory(prefix="redpaxos-bench-", dir=data_directory) as temporary, ExitStack() as stack:
         directory = Path(temporary)
         outcome = _new_outcome(plan, directory)
         conditions = outcome.conditions
         conditions["rounds"] += f"; {plan.read_count:,} entries are read"
-        conditions["baseline from"] = str(baseline.directory) if baseline else _BASELINE_WHEEL.name
+        conditions["baseline from"] = str(baseline.directory)
         makers: dict[str, MakeLog] = {
             OURS: partial(RedpaxosLog, checkout=THIS_CHECKOUT),
-            BASELINE: partial(RedpaxosLog, checkout=baseline or unpack_wheel(_BASELINE_WHEEL, directory / "wheel")),
+            BASELINE: partial(RedpaxosLog, checkout=baseline),
             **_find_peers(conditions),
         }
         lasting: dict[str, Log] = {}

@@ -2,7 +2,6 @@
 
 import subprocess
 import sys
-import zipfile
 from pathlib import Path
 
 from msgspec import Struct
@@ -29,7 +28,6 @@ class Checkout(Struct, frozen=True):
 
 
 THIS_CHECKOUT = Checkout(Path(__file__).parents[2])
-BASELINE_WHEEL = THIS_CHECKOUT.directory / "tests/compatibility/release_5/redpaxos-0.5.0-py3-none-any.whl"
 
 
 def find_checkout(path: Path) -> Checkout:
@@ -46,14 +44,6 @@ def find_checkout(path: Path) -> Checkout:
     if not (found.directory / "benchmarks" / "load").is_dir():
         raise ValueError(f"{found.directory} is no checkout of redpaxos")
     return found
-
-
-def unpack_wheel(wheel: Path, directory: Path) -> Checkout:
-    """Create a checkout from a released wheel. A wheel has no benchmarks, so link those of this checkout."""
-    with zipfile.ZipFile(wheel) as archive:
-        archive.extractall(directory)
-    (directory / "benchmarks").symlink_to(THIS_CHECKOUT.directory / "benchmarks")
-    return Checkout(directory.absolute())
 
 
 def describe_python(python: str) -> str:

@@ -24,7 +24,7 @@ def test_the_lock_through_the_gateway_is_measured_with_the_embedded_redis(tmp_pa
 
 def test_a_shared_connection_and_a_single_lock_are_compared_in_every_round(tmp_path):
     """It starts two clusters, each with a gateway."""
-    options = ["--rounds", "2", "--seconds", "0.1", "--json", tmp_path / "result.json"]
+    options = ["--before", sys.executable, "--rounds", "2", "--seconds", "0.1", "--json", tmp_path / "result.json"]
     table = subprocess.check_output(
         [sys.executable, "-m", "benchmarks", "connections", *options], text=True, timeout=280
     )

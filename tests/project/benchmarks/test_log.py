@@ -26,7 +26,9 @@ from benchmarks.log.comparison import (
     log_table,
 )
 from benchmarks.log.documents import order_document
+from benchmarks.systems.checkout import THIS_CHECKOUT
 from benchmarks.systems.processes import ProcessError
+from redpaxos.paxos.storage.formats import RELEASE
 
 pytestmark = pytest.mark.needs("Linux")
 
@@ -101,15 +103,16 @@ def test_a_short_run_compares_actor_processes_with_nodes(tmp_path, monkeypatch):
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_short_run_compares_every_load_with_release_7(tmp_path, monkeypatch):
+def test_a_short_run_compares_every_load_with_the_baseline(tmp_path, monkeypatch):
     monkeypatch.setattr("os.environ", os.environ.copy())
     short = ["--rounds", "1", "--seconds", "0.1", "--entries", "2000", "--ids", "2000"]
+    short += ["--before", str(THIS_CHECKOUT.directory)]
 
     ran = CliRunner().invoke(main, ["log", *short, "--json", str(tmp_path / "run.json"), "--data-dir", str(tmp_path)])
 
     assert ran.exit_code == 0, ran.output
     outcome = json.loads((tmp_path / "run.json").read_text())
-    assert "release 7" in outcome["conditions"][BASELINE]
+    assert f"release {RELEASE}" in outcome["conditions"][BASELINE]
     assert list(outcome["rates"]) == [SINGLES, BATCHES, IN_STREAMS, LETTERS, DOCUMENTS, READS]
     assert FILLED in outcome["rates"][SINGLES]
     assert all(rate > 0 for rates in outcome["rates"].values() for (rate,) in rates.values())

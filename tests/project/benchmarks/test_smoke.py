@@ -10,6 +10,8 @@ from msgspec.structs import replace
 from benchmarks.__main__ import main
 from benchmarks.bench import QUICK
 from benchmarks.classes import Case, Plan
+from benchmarks.systems.checkout import THIS_CHECKOUT
+from redpaxos.paxos.storage.formats import RELEASE
 
 # The benchmarks read the CPU time of processes, and the description of the machine, from the kernel.
 pytestmark = pytest.mark.needs("Linux")
@@ -48,9 +50,9 @@ def test_a_short_run_of_a_replicated_class_measures_changes_and_reads(tmp_path, 
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_short_run_of_published_proposals_compares_every_row_with_release_5(tmp_path, monkeypatch):
+def test_a_short_run_of_published_proposals_compares_every_row_with_the_baseline(tmp_path, monkeypatch):
     monkeypatch.setattr("os.environ", os.environ.copy())
-    short = ["--rounds", "1", "--seconds", "0.1", "--entries", "2000"]
+    short = ["--rounds", "1", "--seconds", "0.1", "--entries", "2000", "--before", str(THIS_CHECKOUT.directory)]
 
     ran = CliRunner().invoke(
         main, ["published", *short, "--json", str(tmp_path / "run.json"), "--data-dir", str(tmp_path)]
@@ -58,6 +60,6 @@ def test_a_short_run_of_published_proposals_compares_every_row_with_release_5(tm
 
     assert ran.exit_code == 0, ran.output
     outcome = json.loads((tmp_path / "run.json").read_text())
-    assert outcome["conditions"]["baseline runs as"] == "release 5"
+    assert outcome["conditions"]["baseline runs as"] == f"release {RELEASE}"
     assert [len(rates["redpaxos"] + rates["baseline"]) for rates in outcome["rates"].values()] == [2] * 6
     assert [step["entry_count"] for step in outcome["growth"]["redpaxos"]] == list(range(200, 2001, 200))
