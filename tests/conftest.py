@@ -19,7 +19,7 @@ from redpaxos.rpc import thread
 from redpaxos.rpc.futures import wait_for
 from tests.helpers import hypothesis_profiles  # noqa: F401 - the import selects the profile.
 from tests.helpers.needs import is_there
-from tests.helpers.releases import EARLIER, Release
+from tests.helpers.releases import Release
 from tests.helpers.servers import UNMARKED, RedisServer
 from tests.helpers.stores import shrink_journals
 from tests.helpers.threads import ThreadWatch, watching_threads
@@ -203,6 +203,6 @@ def redis_server() -> Iterator[RedisServer]:
 
 
 @pytest.fixture(scope="session")
-def releases(tmp_path_factory: pytest.TempPathFactory) -> dict[int, Release]:
-    """The earlier releases by their numbers, to run as nodes and clients; see tests/helpers/releases.py."""
-    return {number: Release(number, tmp_path_factory.mktemp(f"release-{number}")) for number in EARLIER}
+def previous_release(tmp_path_factory: pytest.TempPathFactory) -> Release:
+    """The previous release, to run as nodes and clients; see tests/helpers/releases.py."""
+    return Release(tmp_path_factory.mktemp("previous-release"))

@@ -1,14 +1,11 @@
-"""Schedulers in separate processes: one that forks, and one of release 3."""
+"""A scheduler in a separate process that forks."""
 
 import os
 import subprocess
 import sys
-from datetime import UTC, datetime, timedelta
 
 import pytest
-from apscheduler.schedulers.background import BackgroundScheduler
 
-from redpaxos.apscheduler import JobStore
 from tests.helpers.cluster import Cluster
 from tests.helpers.fleet import TIMEOUT_SECONDS
 from tests.helpers.servers import RedisServer
@@ -48,23 +45,11 @@ else:
 os._exit(0)
 """
 
-OLD_HOST = """
-from datetime import UTC, datetime
-from apscheduler.schedulers.background import BackgroundScheduler
-from redpaxos.apscheduler import JobStore
-
-store = JobStore(client)
-scheduler = BackgroundScheduler(jobstores={"default": store}, timezone=UTC)
-scheduler.start(paused=True)
-job = scheduler.add_job("os:getpid", "cron", year=2099, minute="*", id="old")
-"""
-
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory, releases):
-    """Return a cluster whose upgrade to this release is not finalized."""
+def cluster(tmp_path_factory):
     with RedisServer() as server, Cluster(server, tmp_path_factory.mktemp("nodes"), ["n1"]) as cluster:
-        cluster.start(release=releases[3])
+        cluster.start()
         with cluster.client() as client:
             cluster.settle(client)
         yield cluster
@@ -75,22 +60,3 @@ def test_a_forked_child_uses_the_scheduler_and_leaves_the_reservations_of_its_pa
     environment = {**os.environ, "REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": cluster.server.url}
     said = subprocess.check_output([sys.executable, "-c", FORKS], env=environment, text=True, timeout=TIMEOUT_SECONDS)
     assert said == """["the child's"]\n"""
-
-
-@pytest.mark.slow
-def test_schedulers_of_release_3_and_of_this_release_alternate(cluster, releases):
-    with releases[3].client(cluster) as old, cluster.client() as client:
-        old(OLD_HOST)
-        store = JobStore(client)
-        scheduler = BackgroundScheduler(jobstores={"default": store}, timezone=UTC)
-        scheduler.start(paused=True)
-        scheduler.add_job("os:getpid", "cron", year=2099, minute="*", id="new")
-        hosts = [
-            lambda now: [job.id for job in store.get_due_jobs(now)],
-            lambda now: old("[job.id for job in store.get_due_jobs(datetime.fromisoformat(now))]", now=now.isoformat()),
-        ]
-        for minute in range(4):
-            now = datetime(2099, 1, 1, tzinfo=UTC) + timedelta(minutes=minute)
-            assert [host(now) for host in hosts] == [["new", "old"], []]
-            hosts.reverse()
-        scheduler.shutdown()

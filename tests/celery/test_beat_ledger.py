@@ -49,7 +49,7 @@ class Beats:
             fleet.start("-m", "tests.helpers.shop.admin", awaits_ready=False)
             fleet.await_entries("migrated")
 
-    def start(self, *prefix):
+    def start(self):
         celery = (
             sys.executable,
             "-m",
@@ -60,7 +60,7 @@ class Beats:
             "-A",
             "tests.helpers.shop.beats",
         )
-        beat = (*prefix, *celery, "beat", "--pidfile", "", "-S", f"redpaxos.celery:{self.scheduler}")
+        beat = (*celery, "beat", "--pidfile", "", "-S", f"redpaxos.celery:{self.scheduler}")
         self.fleet.start("-m", "redpaxos", "lock", "run", "beat", "--ttl", "2", "--", *beat, awaits_ready=False)
 
     def until(self, is_reached):
@@ -103,9 +103,7 @@ class Beats:
         # A busy machine may freeze a host for longer than its lock lasts. Then the next host may not know of its batch.
         stalled = {entry.host for entry in self.ledger.entries("gone", exit_code=LOCK_LOST)}
         stalled -= {entry.host for entry in self.ledger.entries("freeze")}
-        # Release 3 also loses its recorded task when it is terminated.
-        old = {entry.host for entry in self.ledger.entries("began", is_old=True)}
-        hit = [entry for host, (fault, entry) in self.injected.items() if fault in ("kill", "freeze") or host in old]
+        hit = [entry for fault, entry in self.injected.values() if fault in ("kill", "freeze")]
         due = {
             name for entry in self.ledger.entries("ready") if entry.host not in stalled for name in batch_of(entry.host)
         }
@@ -141,15 +139,3 @@ def test_beats_send_nothing_twice_and_lose_only_what_a_killed_or_frozen_one_reco
     for fault in beats.fleet.faults(2 * fault_count)[SCHEDULERS.index(scheduler) * fault_count :][:fault_count]:
         beats.inject(fault)
     beats.judge()
-
-
-@pytest.mark.prove
-@pytest.mark.parametrize(("scheduler", "seed"), [(scheduler, 1) for scheduler in SCHEDULERS])
-def test_beats_of_release_3_alternate_with_new_ones(beats, releases):
-    name, old_path, *others = releases[3].prefix
-    beats.start(name, f"{old_path}:{beats.fleet.environment['PYTHONPATH']}", *others)
-    beats.start()
-    for fault in beats.fleet.faults(8):
-        beats.inject(fault)
-    beats.judge()
-    assert {entry.is_old for entry in beats.ledger.entries("began")} == {True, False}

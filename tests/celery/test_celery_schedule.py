@@ -237,3 +237,13 @@ def test_tasks_are_sent_above_the_quota_through_restarts_and_deployments(
     assert shop.beat("2026-06-01 12:00:00.5") == ["noon"]
     assert caplog.text.count("the cluster is full: schedules keep running") == 1
     assert [shop.beat(f"2026-06-01 {hour}:00") for hour in (13, 14, 15)] == [["moved"], ["new"], []]
+
+
+@pytest.mark.parametrize(("time", "sent"), [("2026-06-01 12:00:30", []), ("2026-06-02 12:00:30", ["noon"])])
+def test_beat_continues_from_the_records_of_release_3(
+    shop: Shop, redpaxos_cluster: Client, time: str, sent: list[str]
+) -> None:
+    redpaxos_cluster.kv.put("beat/beat/##e3c91e009afdbbde", b'{"f02277301aeecba9":null}')
+    redpaxos_cluster.kv.put("beat/beat/noon", b"2026-06-01T12:00:01+00:00")
+    shop.deploy({"noon": NOON})
+    assert shop.beat(time) == sent

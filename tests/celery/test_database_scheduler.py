@@ -484,3 +484,10 @@ def test_rows_are_sent_above_the_quota_while_others_are_added(beat, add, exceed_
     add("new", at="13:00")
     assert [beat(time) for time in ("12:00", "12:30", "13:00", "13:30")] == [["noon"], [], ["new"], []]
     assert "the cluster is full: schedules keep running" in caplog.text
+
+
+@pytest.mark.parametrize(("time", "sent"), [("2026-06-01 12:00:30", []), ("2026-06-02 12:00:30", ["noon"])])
+def test_beat_continues_from_a_record_of_release_3(shop, client, add, time, sent):
+    record = b'{"timetable":"953783e0468637dc","since":"2026-06-01T12:00:01Z","is_spent":false}'
+    client.kv.put(f"beat/beat/#row/{add('noon', hour=12).id}", record)
+    assert shop.beat(time) == sent

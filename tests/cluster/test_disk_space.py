@@ -14,6 +14,7 @@ from redpaxos.admin.health import Health
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster
 from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.stores import SAMPLES, unpack
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 
@@ -46,9 +47,9 @@ def log_bytes(cluster, node="n1"):
     return (cluster.data_directory(node) / "log.sqlite3").stat().st_size
 
 
-def bytes_after_restart(cluster, client, release=None):
+def bytes_after_restart(cluster, client):
     assert cluster.terminate("n1") == 0
-    cluster.start("n1", release=release)
+    cluster.start("n1")
     cluster.settle(client)
     return log_bytes(cluster)
 
@@ -74,13 +75,13 @@ def test_the_recovery_from_a_full_disk_shrinks_the_file(single, batch_count):
         assert append(client, 7, batch_count)[0].revision == 7 * batch_count + 1
 
 
-def test_a_partial_trim_shows_its_progress_and_shrinks_a_file_that_release_9_can_still_use(single, releases):
+def test_a_partial_trim_shows_its_progress_and_shrinks_the_file(single):
     def notes():
         health = Health(client.status(timeout=30))
         return list(health.load_notes()) if health.leader else None
 
     # With this pause, the deletion does not begin.
-    single.configure(max_cluster_version=9, snapshot_pause_seconds=3600)
+    single.configure(snapshot_pause_seconds=3600)
     single.start()
     with single.client() as client:
         for _ in range(80):
@@ -89,20 +90,21 @@ def test_a_partial_trim_shows_its_progress_and_shrinks_a_file_that_release_9_can
         eventually(lambda: notes() == ["n1 deletes trimmed entries: 1,810 left"])
         assert single.terminate("n1") == 0
         full_bytes = log_bytes(single)
-        single.configure(**SHORT_LOG, max_cluster_version=9, snapshot_pause_seconds=0.01)
+        single.configure(**SHORT_LOG, snapshot_pause_seconds=0.01)
         single.start()
         eventually(lambda: log_bytes(single) < full_bytes - VALUES_BYTES and notes() == [], deadline_seconds=120)
-        bytes_after_restart(single, client, releases[9])
+        bytes_after_restart(single, client)
         append(client, 0)
         assert [entry.value for entry in client.log(1811) if entry.stream] == [VALUE] * 2191
 
 
-def test_a_file_that_release_8_has_trimmed_shrinks_after_the_upgrade(single, releases):
-    single.start(release=releases[8])
-    with single.client() as client:
-        fill(client)
-        trim(client)
-        assert bytes_after_restart(single, client, releases[8]) > VALUES_BYTES
+def test_a_file_that_release_8_has_trimmed_shrinks_after_the_upgrade(server, tmp_path):
+    """The sample is a node that was stopped after `fill()`, `trim()` and a restart."""
+    unpack(SAMPLES / "release_8/trimmed.tar.xz", tmp_path)
+    with Cluster(server, tmp_path, ["n1"], "trimmed") as single, single.client() as client:
+        assert log_bytes(single) > VALUES_BYTES
+        single.configure(**SHORT_LOG)
+        single.start()
 
         def has_shrunk():
             # The upgrade and the repacking proceed in the background, while the node serves these retries.

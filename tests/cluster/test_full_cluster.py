@@ -10,9 +10,7 @@ import pytest
 from redpaxos import RejectedError
 from redpaxos.admin.report import read_reports
 from redpaxos.kv import Put, Transaction
-from redpaxos.once import once, prune
 from tests.helpers.cluster import Cluster
-from tests.helpers.releases import Release
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]
 
@@ -67,17 +65,3 @@ def test_a_full_cluster_is_counted_and_pruned_without_an_election(server, tmp_pa
         client.kv.put("more", "")
         assert [item.key for item in client.kv.items()] == ["more", "once/running"]
         assert highest_ballot(client) == ballot
-
-
-@pytest.mark.slow
-def test_workers_of_release_5_share_results_with_this_release(server, tmp_path):
-    with Cluster(server, tmp_path / "cluster") as cluster, cluster.client() as client:
-        cluster.start_and_settle(client)
-        job = once(client, key="{name}")(lambda name: "new")
-        with Release(5, tmp_path / "old").client(cluster) as old:
-            old("from redpaxos.once import once\njob = once(client, key='{name}')(lambda name: 'old')\nNone")
-            assert job("a") == old("job('a')") == "new"
-            assert old("job('b')") == job("b") == "old"
-            result = prune(client, older_than=0)
-            assert (result.pruned_count, result.undated_count) == (1, 1)
-            assert prune(client, older_than=3600, undated=True).pruned_count == 1

@@ -1,4 +1,4 @@
-"""A node copies a long log without gaps, from nodes of this release or the previous one."""
+"""A node copies a long log without gaps."""
 
 import pytest
 
@@ -10,27 +10,22 @@ pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.prove]
 VALUES = ["x" * 10_000] * 10
 
 
-@pytest.mark.parametrize("older", [(), ("n1", "n2"), ("n3",)], ids=["new", "from 0.9", "to 0.9"])
-def test_a_node_that_was_down_for_long_gets_every_entry_and_key(server, tmp_path, releases, older):
+def test_a_node_that_was_down_for_long_gets_every_entry_and_key(server, tmp_path):
     with Cluster(server, tmp_path / "cluster") as cluster, cluster.client() as client:
-
-        def start(name):
-            cluster.start(name, release=releases[9] if name in older else None)
 
         def is_ready():
             health = Health(client.status(timeout=5))
             return bool(health.leader) and not health.why_unhealthy("n3")
 
-        cluster.configure(snapshot_bytes=1_000_000, kept_log_bytes=1_000_000, max_cluster_version=9)
-        for name in ("n1", "n2", "n3"):
-            start(name)
+        cluster.configure(snapshot_bytes=1_000_000, kept_log_bytes=1_000_000)
+        cluster.start()
         cluster.settle(client)
         cluster.kill("n3")
         client.kv.put("colour", "blue", timeout=60)
         for number in range(300):
             client.stream(f"order/{number % 7}").append(*VALUES, timeout=60)
         for _ in range(2):
-            start("n3")
+            cluster.start("n3")
             eventually(is_ready, deadline_seconds=120)
             first, *others = cluster.logs(client)
             assert others == [first, first]

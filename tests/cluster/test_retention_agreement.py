@@ -87,27 +87,6 @@ def test_proposers_that_are_not_members_must_agree_and_one_that_runs_alone_decid
         await_trim(client)
 
 
-def test_beside_nodes_of_release_7_a_new_leader_trims_once_most_nodes_report_their_settings(
-    redis_server, tmp_path, releases
-):
-    with Cluster(redis_server, tmp_path) as cluster, cluster.client() as client:
-        start(cluster, "n1", "n2", retention_entries=10, release=releases[7])
-        start(cluster, "n3", retention_entries=10)
-        cluster.settle(client)
-        lead(cluster, client, "n3")
-        client.propose_many(list(range(100)))
-        await_log(cluster, "n3", HELD_BACK)
-        assert client.first_revision() == 1
-        cluster.kill("n2")
-        start(cluster, "n2", retention_entries=10)
-        cluster.settle(client)
-        for node in ("n3", "n1"):
-            lead(cluster, client, node)
-            await_trim(client)
-        assert "settings differ" not in run(cluster, "status")
-        assert [report["refused"] for report in client.status() if "undecodable" in report["refused"]] == []
-
-
 def test_doctor_reads_the_secret_from_the_configuration(redis_server, tmp_path):
     (secret := tmp_path / "secret").write_text("a secret that is long enough to sign with")
     (config := tmp_path / "doctor.toml").write_text(f'secret_file = "{secret}"')

@@ -5,7 +5,7 @@ import sys
 
 import pytest
 
-from tests.compatibility.previous.release import ROOT
+from tests.helpers.releases import ROOT
 
 
 @pytest.mark.prove

@@ -1,4 +1,4 @@
-"""Real workers get orders of which one in ten is bad, across deploys, kills, an outage and two releases."""
+"""Real workers get orders of which one in ten is bad, across deploys, kills and an outage."""
 
 import os
 import subprocess
@@ -18,11 +18,6 @@ pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.timeout(120
 
 RUN = "run kitchen --handler tests.consumers.bad_orders:cook --concurrency 1 --attempts 3 --retry-parked 20 --ttl 5"
 DEAD_LETTER = "--dead-letter", "tests.consumers.bad_orders:bury"
-OLD_WORKER = """
-from concurrent.futures import ThreadPoolExecutor
-handled, consumer = [], client.consumer("kitchen", ttl=120)
-running = ThreadPoolExecutor().submit(consumer.run, lambda entry: handled.append(entry.revision), retry_parked=3600)
-"""
 
 
 class Shop:
@@ -115,21 +110,3 @@ def test_an_outage_of_a_minute_floods_nothing_and_buries_no_good_order(shop):
     assert (shop.revisions("cooked"), shop.revisions("buried")) == (shop.good, shop.bad)
     assert 300 < call_count < 3 * (600 + 50 * seconds)
     assert message_count < 3 * (800 + seconds)
-
-
-@pytest.mark.slow
-def test_release_12_redacts_and_resumes_what_a_blocked_worker_has_parked(shop, releases):
-    shop.order(100, bad_interval=2)
-    shop.order(200, bad_interval=1)
-    worker = shop.start("run", "kitchen", "--handler", "tests.consumers.bad_orders:cook", "--attempts", "1")
-    shop.until(lambda status: status.blocked and len(status.parked) == 149)
-    with releases[12].client(shop.cluster) as old:
-        old("client.erase([199], timeout=60)")
-        assert old("client.consumer('kitchen').status(timeout=60).parked[-1].error") == "ValueError: <erased>"
-        shop.until(lambda status: status.blocked)  # The old client's write has dropped this mark.
-        old(OLD_WORKER)
-        shop.until(lambda _: old("len(handled)"))
-        worker.terminate()
-        shop.until(lambda status: status.next_revision == 301)
-        assert sorted(old("handled")) == sorted(shop.bad - {199})
-    assert shop.revisions("cooked") == shop.good

@@ -8,8 +8,7 @@ from contextlib import ExitStack
 import pytest
 
 from redpaxos import connect
-from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import CLAIMS, Suspect, shard_of
+from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.command_line import DEADLINE_SECONDS, Command
@@ -86,19 +85,3 @@ def test_a_worker_is_not_ready_until_it_has_joined_again_and_counts_every_call(c
     assert worker.probes() == (200, 200)
     eventually(lambda: re.findall(r"^redpaxos_worker_calls_total\S* (\S+)", worker.get("/metrics")[1], re.M) == ["3.0"])
     assert worker.end(signal.SIGTERM) == 0
-
-
-def test_a_worker_of_the_previous_release_continues_from_a_record_with_suspects(cluster, client, start, releases):
-    order(client, "hangs", "tea", "hangs")
-    keys = ConsumerKeys(client.kv, "kitchen")
-    for _ in range(2):
-        worker = start("--concurrency", "4")
-        eventually(lambda worker=worker: worker.out.read_text().count("waiting") == 2)
-        worker.end(signal.SIGKILL)
-        end_claims(client)
-    assert keys.read(DEADLINE_SECONDS)[0].record.recorded[shard_of("order/0")] == {1: Suspect(death_count=1)}
-    with releases[13].client(cluster) as old:
-        old("seen = []; client.consumer('kitchen', ttl=60).run(seen.append, attempts=1, follow=False)")
-        assert set(old("[entry.revision for entry in seen]")) >= {1, 3}
-    status = client.consumer("kitchen").status()
-    assert (status.lag, status.parked) == (0, [])

@@ -1,21 +1,17 @@
-"""The command line, also with one process for each role under the manual's ACL, and earlier releases."""
+"""The command line, also with one process for each role under the manual's ACL."""
 
 import json
 import os
 import signal
 import subprocess
 import sys
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 from click.testing import CliRunner
 
-import redpaxos
-from redpaxos import RejectedError
 from redpaxos.cli import cli
-from tests.consumers.workers import Workers, failing
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster
 from tests.helpers.servers import RedisServer
 from tests.project.manual.pages import blocks
 
@@ -58,25 +54,6 @@ def test_a_command_handles_entries_with_separate_roles_under_the_acl(tmp_path):
         assert "redpaxos consumer del billing" in ran.stderr
         assert consumer("del", "billing").returncode == 0
         assert json.loads(consumer("run", "billing", "--no-follow", "--", "cat").stdout)["value"] == "kept"
-
-
-def test_a_consumer_needs_the_upgrade_and_old_clients_see_none_of_its_keys(redis_server, tmp_path, releases):
-    with (
-        Cluster(redis_server, tmp_path, ["n1"], "mixed-consumers") as cluster,
-        cluster.client() as client,
-        releases[8].client(cluster) as old,
-    ):
-        cluster.start(release=releases[8])
-        client.propose_many(list("abc"), timeout=60)
-        seen = []
-        with pytest.raises(RejectedError, match="a consumer"):
-            client.consumer("billing").run(seen.append, follow=False)
-        assert client.trim(2) == 2
-        cluster.kill("n1")
-        cluster.start("n1")
-        eventually(lambda: client.consumer("billing").run(seen.append, follow=False), 60)
-        assert [entry.value for entry in seen] == ["b", "c"]
-        assert old("len(list(client.kv.items(timeout=60)))") == 0
 
 
 def test_commands_run_in_batches_and_end_at_their_time_limit_or_with_their_worker(redis_server, tmp_path):
@@ -123,19 +100,3 @@ def test_commands_run_in_batches_and_end_at_their_time_limit_or_with_their_worke
                 os.kill(int(guardian), signal.SIGKILL)
                 killed.kill()
                 killed.communicate(timeout=60)
-
-
-def test_a_worker_of_release_9_takes_over_the_streams_that_others_have_passed(redis_server, tmp_path, releases):
-    with (
-        Cluster(redis_server, tmp_path, ["n1"], "mixed-workers") as cluster,
-        redpaxos.connect(redis_server.url, cluster=cluster.name, timeout=60) as client,
-        releases[9].client(cluster) as old,
-        closing(Workers(client)) as workers,
-    ):
-        cluster.start(release=releases[9])
-        workers.append(50, 3)
-        new = workers.start(failing(2, 31, 99), concurrency=4, batch=10, attempts=1000)
-        workers.until(lambda _: len(workers.calls) == 144)
-        workers.stop(new)
-        old("seen = []; client.consumer('billing', ttl=60).run(seen.append, follow=False)")
-        assert old("[entry.revision for entry in seen]") == [2, 3, 31, 32, 33, 99]

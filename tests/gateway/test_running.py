@@ -16,8 +16,8 @@ from redpaxos.gateway.passwords import verify_password
 from redpaxos.paxos.machines.kv.messages import SetQuota
 from redpaxos.testing import LocalCluster
 from redpaxos.version import __version__
-from tests.gateway.gateways import DEADLINE_SECONDS, ProcessGateway, ThreadGateway, children_of
-from tests.helpers.cluster import Cluster, eventually
+from tests.gateway.gateways import DEADLINE_SECONDS, ProcessGateway, children_of
+from tests.helpers.cluster import eventually
 from tests.helpers.processes import has_ended
 from tests.helpers.servers import find_server
 
@@ -197,16 +197,3 @@ def test_idle_connections_cost_little_memory(redis_server):
         before = resident_bytes()
         assert {gateway.raw()("PING") for _ in range(900)} == {b"+PONG\r\n"}  # This process may open only 1,024 files.
         assert resident_bytes() - before < 20_000_000
-
-
-@pytest.mark.slow
-def test_a_cluster_that_is_not_finalized_at_release_5_is_reported(redis_server, tmp_path, releases):
-    """Starts a node of release 4, and waits for a finalization that never happens."""
-    with Cluster(redis_server, tmp_path, name="old-port") as cluster, cluster.client() as client:
-        cluster.start("n1", release=releases[4])
-        for node in ("n2", "n3"):
-            cluster.start(node, roles="acceptor,learner")
-        client.kv.put("up", "", timeout=60)
-        with ThreadGateway(cluster.client, deadline_seconds=None) as gateway:
-            refusal = b"-ERR the gateway requires redpaxos 0.5, but the cluster version is 0.4: upgrade all nodes"
-            eventually(lambda: gateway.raw()("SET", "a", 1).startswith(refusal))

@@ -37,9 +37,6 @@ NODES = "nodes"
 ACTORS = "actors"
 LAYOUTS = (NODES, ACTORS)
 _ALL_ROLES = "acceptor,proposer,learner"
-# The actors of earlier releases run in a program.
-_ACTOR_COMMAND_RELEASE = 11
-_ACTOR_PROGRAM = Path(__file__).with_name("actor_program.py")
 _PAUSE = threading.Event()
 
 
@@ -130,7 +127,7 @@ class Cluster:
         release: Release | None = None,
         settles: bool = True,
     ) -> None:
-        """Start these nodes, or the whole layout, with the code of this release or of an earlier one.
+        """Start these nodes, or the whole layout, with the code of this release or of the previous one.
 
         `roles` replaces those of the layout. For an actor, it is one role or `MODULE:CLASS`. The first start of the
         whole layout waits until the cluster is settled, unless `settles` is false.
@@ -148,8 +145,6 @@ class Cluster:
             command += ["--data-dir", str(self.data_directory(node)), *self._options, *options]
             prefix = [*self.inside(node), *(release.prefix if release else ())]
             program = [*prefix, self.python, "-m", "redpaxos", *command]
-            if self.layout == ACTORS and release and release.number < _ACTOR_COMMAND_RELEASE:
-                program = [*prefix, self.python, str(_ACTOR_PROGRAM), *command[2:]]
             start = partial(Fork, command) if self._forks and not prefix else partial(start_child, program)
             with self.log(node).open("ab") as log:
                 self._processes[node] = start(log.fileno())

@@ -13,6 +13,7 @@ from collections.abc import Callable
 from functools import cache, partial
 from pathlib import Path
 
+from tests.helpers.releases import COMMIT, ROOT
 from tests.helpers.servers import find_server
 
 _FROM_NPM = Path(__file__).resolve().parents[2] / "build/node/node_modules"
@@ -56,6 +57,8 @@ ABILITIES: dict[str, Callable[[], bool]] = {
     "user namespaces": lambda: is_there("mount") and _succeeds("unshare", "--map-root-user", "--mount", "true"),
     "node-redis": lambda: _has_node_package("redis"),
     "redis-semaphore": lambda: _has_node_package("redis-semaphore") and _has_node_package("ioredis"),
+    # A source archive and a shallow clone lack the commit.
+    "previous release": lambda: _succeeds("git", "-C", str(ROOT), "cat-file", "-e", COMMIT),
     "PostgreSQL": lambda: find_postgresql() is not None,
     "uWSGI": lambda: find_uwsgi() is not None,
     # The server in the wheel is built without it.

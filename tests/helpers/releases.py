@@ -1,20 +1,17 @@
-"""Earlier releases beside this one: their real wheels, as nodes and as clients.
+"""The previous release, taken from git, as nodes and as clients.
 
-The fixture `releases` has them by number.
+A test that uses the fixture `previous_release` declares `@pytest.mark.needs("previous release")`.
 
-    cluster.start("n1", release=releases[3])
-    with releases[3].client(cluster) as old:
+    cluster.start("n1", release=previous_release)
+    with previous_release.client(cluster) as old:
         old("lock = client.lock('door'); lock.acquire()")
         assert old("lock.token") > 0
-
-Each wheel lies in tests/compatibility/release_N/, beside stores that it wrote.
 """
 
 import json
 import marshal
 import subprocess
 import sys
-import zipfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -23,7 +20,12 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from tests.helpers.cluster import Cluster
 
-EARLIER = (1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13)
+VERSION = "0.14.0"
+COMMIT = "b9a19dcfa5c590dd29e9881381a4c6cfa819f11c"
+
+MINOR = int(VERSION.split(".")[1])
+ROOT = Path(__file__).resolve().parents[2]
+PACKAGE = ("redpaxos", "paxos", "actors", "transport")
 
 # Runs each line of its input, and answers with the value of the last expression or with the error.
 _INTERPRETER = """
@@ -48,13 +50,10 @@ with redpaxos.connect(url, cluster=cluster) as client:
 """
 
 
-def wheel_of(number: int) -> Path:
-    """Return the wheel of an earlier release.
-
-    Its name may not tell the release, because that of release 4 calls itself 0.3.0.
-    """
-    (wheel,) = (Path(__file__).parents[1] / "compatibility" / f"release_{number}").glob("*.whl")
-    return wheel
+def extract(into: Path, *pathspecs: str) -> None:
+    """Extract these files of the previous release, or all of them, into an existing directory."""
+    archive = subprocess.check_output(["git", "archive", COMMIT, *pathspecs], cwd=ROOT)
+    subprocess.run(["tar", "-xf", "-", "-C", into], input=archive, check=True)
 
 
 class OldClientError(Exception):
@@ -62,7 +61,7 @@ class OldClientError(Exception):
 
 
 class OldClient:
-    """A program of an earlier release that runs what a test tells it, with the names `redpaxos` and `client`."""
+    """A program of the previous release that runs what a test tells it, with the names `redpaxos` and `client`."""
 
     def __init__(self, process: "subprocess.Popen[str]") -> None:
         self.process = process
@@ -84,11 +83,10 @@ class OldClient:
 
 
 class Release:
-    """An earlier release, unpacked where nothing else finds it. It uses the libraries of this environment."""
+    """The previous release, unpacked where nothing else finds it. It uses the libraries of this environment."""
 
-    def __init__(self, number: int, directory: Path) -> None:
-        zipfile.ZipFile(wheel_of(number)).extractall(directory)
-        self.number = number
+    def __init__(self, directory: Path) -> None:
+        extract(directory, *PACKAGE)
         self._directory = directory
         # What to put before a command. Without PYTHONSAFEPATH the present directory would come first, and in it this
         # release.

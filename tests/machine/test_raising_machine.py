@@ -1,4 +1,4 @@
-"""A command that makes a user's machine raise, on real nodes, including release 3, with clients of every release."""
+"""A command that makes a user's machine raise, on real nodes, and in a log of release 3."""
 
 import asyncio
 import copy
@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 import redpaxos.asyncio
-from redpaxos import CommandRaisedError, NodeFailedError, OutcomeUnknownError, RejectedError
+from redpaxos import CommandRaisedError, NodeFailedError, RejectedError
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
 from redpaxos.paxos.releases import RAISED_RELEASE
@@ -17,7 +17,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually, settle
 from tests.helpers.machines import Sum, make_storage
-from tests.helpers.releases import EARLIER, OldClientError
+from tests.helpers.stores import SAMPLES, unpack
 
 MANUAL = Path(__file__).parents[2] / "UPGRADING.md"
 VOTES = """
@@ -94,7 +94,7 @@ async def call_together(cluster, commands):
 @pytest.mark.prove
 @pytest.mark.server
 @pytest.mark.processes
-def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster, releases):
+def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster):
     options = ("--machines", "votes=tally:Votes")
     cluster.start(options=options)
     with cluster.client() as client:
@@ -109,40 +109,25 @@ def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster, rele
         results = asyncio.run(call_together(cluster, [b"1", b"x"] * 100))
         assert sorted(map(int, results[::2])) == list(range(1, 101))
         assert {type(result) for result in results[1::2]} == {CommandRaisedError}
-        for number in EARLIER:
-            with releases[number].client(cluster) as old:
-                expected_text = f"(Rejected|CommandRaised)Error: {ERROR_TEXT}|^OutcomeUnknownError"
-                with pytest.raises(OldClientError, match=expected_text):
-                    old("client.machine('votes').call(b'five')")
-                assert old("client.machine('votes').call(b'0', timeout=20)") == b"100"
         cluster.kill(*MEMBERS)
         cluster.start(options=options)
         assert votes.ask(b"", timeout=DEADLINE_SECONDS) == b"100"
 
 
-@pytest.mark.prove
+@pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-@pytest.mark.parametrize("upgrades_first", [False, True])
-def test_a_cluster_that_is_stuck_under_release_3_recovers_as_the_manual_says(cluster, releases, upgrades_first):
+def test_a_cluster_that_is_stuck_under_release_3_recovers_as_the_manual_says(cluster):
+    """The sample has a key, the command b"5", and then b"five", which has stopped the nodes."""
     stuck, patient = ("--machines", "votes=tally:Votes"), ("--machines", "votes=tally:PatientVotes")
-    cluster.start(options=stuck, release=releases[3])
+    unpack(SAMPLES / "release_3/raising.tar.xz", cluster.directory)
     with cluster.client() as client:
-        cluster.settle(client)
         votes = client.machine("votes")
-        client.kv.put("key", "kept", timeout=DEADLINE_SECONDS)
-        assert votes.call(b"5", timeout=DEADLINE_SECONDS) == b"5"
-        with pytest.raises(OutcomeUnknownError):
-            votes.call(b"five", timeout=3.0)
-        for release in (releases[3], None):
-            eventually(lambda: sum(map(cluster.is_running, MEMBERS)) < 2)
-            cluster.kill(*MEMBERS)
-            cluster.start(options=stuck, release=release)
+        cluster.start(options=stuck)
         eventually(lambda: sum(map(cluster.is_running, MEMBERS)) < 2)
-        for release in (None,) if upgrades_first else (releases[3], None):
-            cluster.kill(*MEMBERS)
-            cluster.start(options=patient, release=release)
-            assert votes.ask(b"", timeout=DEADLINE_SECONDS) == b"5"
+        cluster.kill(*MEMBERS)
+        cluster.start(options=patient)
+        assert votes.ask(b"", timeout=DEADLINE_SECONDS) == b"5"
         await_finalization(client)
         with pytest.raises(CommandRaisedError, match=ERROR_TEXT):
             votes.call(b"five", timeout=DEADLINE_SECONDS)

@@ -20,8 +20,7 @@ from pydantic import AnyUrl, BaseModel, Field, SecretStr
 
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.once import ResultNotStoredError, WorkerDiedError, once
-from tests.helpers.cluster import Cluster, eventually
-from tests.helpers.releases import OldClientError
+from tests.helpers.cluster import eventually
 
 
 class Order:
@@ -316,36 +315,3 @@ def test_decoding_a_record_builds_only_data_classes(client, name):
     client.kv.put("once/job", msgspec.json.encode({"state": "done", "token": 1, "exact": f'["{name}", "1"]'}))
     with pytest.raises(ResultNotStoredError, match="stored as another type"):
         returning(client, None)()
-
-
-@pytest.mark.slow
-@pytest.mark.server
-@pytest.mark.processes
-def test_hosts_of_release_3_and_of_this_release_alternate(redis_server, tmp_path, releases):
-    def new(order, result="new"):
-        return once(client, key="pay/{order}")(lambda order: result)(order)
-
-    with Cluster(redis_server, tmp_path, ["n1"], "once-turns") as cluster, cluster.client() as client:
-        cluster.start_and_settle(client)
-        with releases[3].client(cluster) as old:
-            old(
-                "from redpaxos.once import once; pay = once(client, "
-                "key='pay/{order}')(lambda order, result='old': result)"
-            )
-            for order in (7, 8.0, 0.5, "a/#ü", [1, None], {"b": 1, "a": 2}, {1, 2}, {8, 1}, "x" * 991):
-                assert old("pay(order)", order=order) == new(order) == "old"
-            for order in (9.0, {"d": 1, "c": 2}, {16, 1}):
-                assert new(order) == old("pay(order)", order=order) == "new"
-            for order, (result, as_before) in enumerate(
-                [("new", "new"), ((1, b"a"), [1, "YQ=="]), (math.nan, None)], 100
-            ):
-                new(order, result)
-                assert old("pay(order)", order=order) == as_before
-            new("odd", "caf\udce9")
-            with pytest.raises(OldClientError, match=r"^ResultNotStoredError"):
-                old("pay('odd')")
-            old("bool(pay('object', object()))")
-            with pytest.raises(
-                ResultNotStoredError, match=r"could not be stored: JSON cannot hold it, or it is too large$"
-            ):
-                new("object")

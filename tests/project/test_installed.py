@@ -21,7 +21,7 @@ from packaging.requirements import Requirement
 
 from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.version import __version__
-from tests.helpers.releases import EARLIER, wheel_of
+from tests.helpers.releases import VERSION, extract
 from tests.helpers.servers import RedisServer
 from tests.project.manual.pages import blocks, links, quoted, table
 from tests.project.manual.reader import Reader, matches
@@ -243,14 +243,17 @@ def modules_in(folder: Path) -> set[str]:
 @pytest.mark.prove
 @pytest.mark.needs("redis-cli")
 @pytest.mark.needs("redis-server")
-@pytest.mark.parametrize("kind", ["wheel", "sdist", pytest.param("git", marks=pytest.mark.needs("git"))])
+@pytest.mark.needs("previous release")
+@pytest.mark.parametrize("kind", ["wheel", "sdist", "git"])
 def test_it_is_installed_over_the_last_release_keeps_the_data_and_runs_the_readme(
     kind: str, wheel: Path, tmp_path: Path
 ) -> None:
     """Two releases are installed, and five nodes start."""
-    environment = Environment(tmp_path / "environment", wheel_of(EARLIER[-1]))
+    (source := tmp_path / "previous").mkdir()
+    extract(source)
+    environment = Environment(tmp_path / "environment", build("wheel", source, tmp_path / "previous-wheel"))
     with RedisServer() as server, closing(environment):
-        assert __version__ not in environment.run("redpaxos", "--version")
+        assert environment.run("redpaxos", "--version") == f"redpaxos {VERSION}\n"
         run_on_the_kept_node(environment, server, "kv", "put", "written by", "the last release")
 
         requirement = f"redpaxos[apscheduler,asyncio,celery,fast,pytest] @ {source_of(kind, wheel, tmp_path)}"

@@ -61,7 +61,7 @@ def test_no_module_imports_a_test_module_or_a_conftest():
         "import tests.kv.test_kv",
         "from tests.kv import test_kv",
         "from tests.kv.test_kv import KEY",
-        "def late():\n    from tests.conftest import releases",
+        "def late():\n    from tests.conftest import redis_server",
     ],
 )
 def test_each_form_of_such_an_import_is_found(source):

@@ -9,7 +9,7 @@ import redpaxos
 from redpaxos.paxos.messages.codec import LATEST_WIRE_VERSION
 from redpaxos.paxos.storage import formats
 from redpaxos.paxos.storage.formats import KEPT_RELEASES, RELEASE, snapshot_format, store_format, wire_version
-from tests.helpers.releases import EARLIER
+from tests.helpers import releases
 
 ROOT = Path(__file__).resolve().parents[2]
 MINOR = int(re.fullmatch(r"0\.(\d+)\.\d+(\.dev\d+)?", redpaxos.__version__)[1])
@@ -45,5 +45,7 @@ def test_the_table_of_formats_has_those_of_this_release():
     assert row in rows
 
 
-def test_every_earlier_release_is_kept_for_the_tests():
-    assert tuple(range(1, MINOR)) == EARLIER
+def test_the_tests_of_compatibility_use_the_latest_release():
+    """A finished version becomes the previous release in the commit after its own."""
+    is_finished = ".dev" not in redpaxos.__version__
+    assert releases.MINOR == MINOR - 1 or (is_finished and redpaxos.__version__ == releases.VERSION)

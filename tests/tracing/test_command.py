@@ -57,20 +57,19 @@ def prepare(server, number, secret=b""):
 
 
 @pytest.mark.parametrize(
-    ("options", "release"),
+    "options",
     [
-        pytest.param((), None, id="now"),
-        pytest.param(("--rename-command", "PSUBSCRIBE", ""), None, id="without patterns", marks=pytest.mark.prove),
-        pytest.param((), 3, id="release 3", marks=pytest.mark.prove),
+        pytest.param((), id="now"),
+        pytest.param(("--rename-command", "PSUBSCRIBE", ""), id="without patterns", marks=pytest.mark.prove),
     ],
 )
-def test_it_shows_a_put_and_the_election_after_a_kill(tmp_path, request, options, release):
+def test_it_shows_a_put_and_the_election_after_a_kill(tmp_path, options):
     with (
         RedisServer(*options) as server,
         tracing(server) as (process, output, errors),
         Cluster(server, tmp_path) as cluster,
     ):
-        cluster.start(release=release and request.getfixturevalue("releases")[release])
+        cluster.start()
         with cluster.client() as client:
             client.kv.put("shop", "open", timeout=20)
             cluster.kill(chosen(output, "put shop open").partition(".")[2])
@@ -88,7 +87,6 @@ def test_it_shows_a_put_and_the_election_after_a_kill(tmp_path, request, options
     ]
     assert "heartbeat" not in output.read_text()
     assert "skipping" not in errors.read_text()
-    assert release is None or "inferred" not in output.read_text()
 
 
 @pytest.mark.parametrize(

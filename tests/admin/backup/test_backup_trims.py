@@ -12,7 +12,7 @@ from redpaxos.admin.backup.source import take_backup
 from redpaxos.paxos.replica.backup_holds import BackupHolds
 from redpaxos.testing import LocalCluster
 from tests.helpers.backup_checker import Payments, at_stage
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import eventually
 from tests.helpers.retention import NO_WINDOW, PURGING, await_removal, truncate
 
 pytestmark = pytest.mark.slow
@@ -86,19 +86,3 @@ def test_an_interrupted_backup_lets_the_purge_continue(monkeypatch):
         payments.append()
         payments.trim()
         await_removal(payments.client, 31)
-
-
-@pytest.mark.server
-@pytest.mark.processes
-def test_the_first_trim_fails_a_backup_of_an_old_node_and_later_trims_do_not(redis_server, releases, tmp_path):
-    with Cluster(redis_server, tmp_path, ["n1"], "old-trims") as cluster, cluster.client() as client:
-        cluster.configure(**PURGING)
-        cluster.start(release=releases[9])
-        cluster.leader(client)
-        payments = Payments(client)
-        payments.append(10)
-        with pytest.raises(NotDoneError, match="a trim has deleted entries"):
-            backup_with(client, "saving keys", payments.trim)
-        payments.append(10)
-        payments.check(backup_with(client, "saving keys", payments.trim))
-        assert client.first_revision() == 61

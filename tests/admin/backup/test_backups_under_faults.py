@@ -1,4 +1,4 @@
-"""Overlapping and killed backup commands, beside a writer, retention, and killed nodes or actors of two releases."""
+"""Overlapping and killed backup commands, beside a writer, retention, and killed nodes or actors."""
 
 import random
 import subprocess
@@ -18,13 +18,11 @@ RETAINED_COUNT = 300
 
 
 @pytest.mark.parametrize(
-    ("layout", "upgraded", "victims"),
-    [(NODES, ("n1",), ("n1", "n2", "n1", "n3")), (ACTORS, ("n1", "p1", "l1"), ("p1", "p2", "l1", "n1"))],
+    ("layout", "victims"),
+    [(NODES, ("n1", "n2", "n1", "n3")), (ACTORS, ("p1", "p2", "l1", "n1"))],
     ids=[NODES, ACTORS],
 )
-def test_every_file_in_the_directory_equals_the_cluster_at_its_moment(
-    redis_server, releases, tmp_path, *, layout, upgraded, victims
-):
+def test_every_file_in_the_directory_equals_the_cluster_at_its_moment(redis_server, tmp_path, layout, victims):
     def back_up(*options):
         address = ["--cluster", cluster.name, "--redis", cluster.url]
         return subprocess.Popen([sys.executable, "-m", "redpaxos", "backup", folder, "--keep", "2", *address, *options])
@@ -33,10 +31,8 @@ def test_every_file_in_the_directory_equals_the_cluster_at_its_moment(
     folder = tmp_path / "backups"
     folder.mkdir()
     with Cluster(redis_server, tmp_path, name=f"faulty-{layout}", layout=layout) as cluster, cluster.client() as client:
-        versions = {node: None if node in upgraded else releases[9] for node in cluster.roles}
         cluster.configure(retention_entries=RETAINED_COUNT, **PURGING, **NO_WINDOW)
-        for node, release in versions.items():
-            cluster.start(node, release=release)
+        cluster.start()
         cluster.leader(client)
         payments = Payments(client, RETAINED_COUNT)
         payments.append(RETAINED_COUNT // 2)
@@ -49,7 +45,7 @@ def test_every_file_in_the_directory_equals_the_cluster_at_its_moment(
                 cluster.kill(victim)
                 assert {command.wait() for command in commands} <= {0, 4, -9}
                 assert [back_up("--incremental").wait() for _ in range(2)] == [0, 0]
-            cluster.start(victim, release=versions[victim])
+            cluster.start(victim)
             for node in cluster.replicas:
                 client.kv.get("position", node=node, timeout=120)
             assert any(folder.glob("*.increment"))

@@ -1,7 +1,6 @@
 """No backup that follows an erasure has the value, and older programs fail loudly."""
 
 import subprocess
-import sys
 
 import pytest
 
@@ -15,7 +14,6 @@ from redpaxos.admin.backup.source import take_backup
 from redpaxos.testing import LocalCluster
 from tests.helpers.backup_checker import at_stage
 from tests.helpers.cluster import Cluster
-from tests.helpers.releases import OldClientError
 from tests.helpers.retention import backup_of, opened
 from tests.project.manual.pages import blocks
 
@@ -88,40 +86,22 @@ def test_only_the_first_erasure_makes_a_running_backup_fail(client, tmp_path):
 
 @pytest.mark.server
 @pytest.mark.processes
-def test_programs_of_release_9_fail_loudly_and_survivors_hide_the_value(redis_server, tmp_path, releases):
-    def old_command(*words):
-        where = "--cluster", cluster.name, "--redis", redis_server.url, "--timeout", "60"
-        command = [*releases[9].prefix, sys.executable, "-m", "redpaxos", *words, *where]
-        return subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, timeout=120, check=False).stderr
-
+def test_the_backups_of_survivors_hide_the_value(redis_server, tmp_path):
     with (
         Cluster(redis_server, tmp_path, ["n1", "n2"], "erased-backups") as cluster,
         redpaxos.connect(redis_server.url, cluster=cluster.name, timeout=60) as client,
-        releases[9].client(cluster) as old,
     ):
         cluster.start()
         client.propose("PRIVATE", id="a")
-        producing = "with client.producer(id='p') as producer: producer.send('PRIVATE')\n0"
-        old(producing)
+        with client.producer(id="p") as producer:
+            producer.send("PRIVATE")
         client.stream("bob").append("kept")
         client.erase([1, 2])
         wanted = content(client)
-        for code, error in {
-            "list(client.log())": "JSONDecodeError",
-            "client.propose('PRIVATE', id='a')": "IdUsedError",
-            producing: "IdUsedError",
-        }.items():
-            with pytest.raises(OldClientError, match=f"^{error}"):
-                old(code)
-        old("seen = []; client.consumer('c', ttl=60).run(seen.append, follow=False, attempts=1)")
-        assert (old("[entry.value for entry in seen]"), len(client.consumer("c").status().parked)) == (["kept"], 1)
-        assert "Upgrade it to redpaxos 0.10" in old_command("backup", "old")
-
         client.end_revision(node="n1", needs_quorum=True)
         cluster.kill("n2")
         assert cluster.terminate("n1") == 0
         back_up_directories([cluster.data_directory("n2")], cluster.name, tmp_path / "offline")
-        assert "upgrade redpaxos" in old_command("restore", "offline")
         cluster.start("n1")
         assert [entry.is_erased for entry in client.log(node="n1")] == [True, True, False]
         take_backup(client, cluster.name, tmp_path / "alone", timeout=5)

@@ -5,8 +5,6 @@ import json
 import os
 import random
 import shutil
-import subprocess
-import sys
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from types import SimpleNamespace
@@ -31,11 +29,12 @@ from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.scheduled import add_backup
 from redpaxos.testing import LocalCluster
 from tests.helpers.backup_checker import Payments, at_stage
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster
 from tests.helpers.command_line import said
 from tests.helpers.member_changes import run
 from tests.helpers.reply_channel import answer_to
 from tests.helpers.retention import NO_WINDOW, PURGING, await_expiry, backup_of, opened, running, truncate
+from tests.helpers.stores import SAMPLES, unpack
 
 pytestmark = pytest.mark.slow
 
@@ -344,30 +343,16 @@ def test_a_chain_of_a_thousand_files_is_continued_restored_and_deleted(folder, e
 
 @pytest.mark.server
 @pytest.mark.processes
-def test_release_9_serves_increments_but_neither_restores_nor_counts_them(redis_server, releases, tmp_path):
-    def run_old(*words):
-        options = ["--cluster", cluster.name, "--redis", cluster.url, "--timeout", "60"]
-        command = [*releases[9].prefix, sys.executable, "-m", "redpaxos", *words, *options]
-        return subprocess.run(command, capture_output=True, text=True, check=False)
-
-    with Cluster(redis_server, tmp_path, ["n1"], "old-chain") as cluster, cluster.client() as client:
-        cluster.start(release=releases[9])
+def test_increments_continue_from_a_backup_of_release_9(redis_server, tmp_path):
+    """The sample has a node whose stream "quiet" has two entries, and a directory with its backup."""
+    unpack(SAMPLES / "release_9/chain.tar.xz", tmp_path)
+    with Cluster(redis_server, tmp_path, ["n1"], "chain") as cluster, cluster.client() as client:
+        cluster.start()
         cluster.leader(client)
         folder = Folder(client, tmp_path / "backups", cluster.name)
-        client.stream("quiet").append(1, 2)
-        assert run_old("backup", folder.path, "--keep", "2").returncode == 0
         client.trim(2)
         folder.add()
         report = json.loads(run(cluster, f"backup {folder.path} --keep 2 --incremental --timeout 60 -o json")[1])
         last = Path(report["file"])
         assert (report["earlier_file_count"], content_of(whole(last))) == (2, content_of(backup_of(client)))
-        refused = run_old("restore", last)
-        assert (refused.returncode, "upgrade redpaxos" in refused.stderr) == (3, True)
-        # Release 9 replaces a file of the same second.
-        eventually(lambda: datetime.now(UTC) > opened(last).header.taken_at + timedelta(seconds=1))
-        assert run_old("backup", folder.path, "--keep", "2").stderr == ""
-        assert len(folder.restorable()) == 4
-        assert run_old("backup", folder.path, "--keep", "1").returncode == 0
-        folder.add()
-        assert last.exists()
         assert set(folder.chain(1, keep=1)) == folder.restorable()

@@ -65,12 +65,3 @@ def test_a_resumed_restore_uses_the_last_bound_that_was_given(redis_server, tmp_
         cluster.leader(client)
         assert run(cluster, "restore", path, *options).exit_code == 0
         assert client.ids("known").next() == 51
-
-
-def test_a_cluster_of_release_8_refuses_a_bound_and_restores_without_one(redis_server, tmp_path, path, releases):
-    with running(redis_server, tmp_path / "new", release=releases[8]) as (cluster, client):
-        refused = run(cluster, "restore", path, "--ids-above", 50)
-        assert (refused.exit_code, "a bound on ids" in refused.output) == (3, True), refused.output
-        assert client.kv.ls().revision == 0
-        assert run(cluster, "restore", path).exit_code == 0
-        assert client.ids("known").next() > 2**32

@@ -1,4 +1,4 @@
-"""Replicated classes that a cluster of release 4 runs while it is upgraded."""
+"""Replicated classes whose calls are in the samples ledger.tar.xz and twins.tar.xz."""
 
 from collections import defaultdict
 

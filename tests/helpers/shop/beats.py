@@ -40,8 +40,8 @@ if "DJANGO_SETTINGS_MODULE" not in os.environ:
 
 
 @signals.beat_init.connect
-def report_scheduler(sender, **_):
-    record("began", is_old=not hasattr(sender.scheduler, "_agenda"))
+def report_start(**_):
+    record("began")
 
 
 @signals.before_task_publish.connect

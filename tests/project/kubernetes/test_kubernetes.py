@@ -132,26 +132,6 @@ def test_the_manifests_are_accepted(namespace, apply):
     eventually(lambda: len(namespace.all_pods()) == 7, DEADLINE_SECONDS)
 
 
-@pytest.mark.parametrize("apply", ["kubectl apply", "kubectl apply --server-side"])
-def test_the_manifest_applies_over_the_stateful_set_of_0_6(namespace, apply):
-    (upgrade,) = steps("UPGRADING.md", test_the_manifest_applies_over_the_stateful_set_of_0_6)
-    namespace.run(f"{apply} -f {ROOT}/tests/compatibility/release_6/kubernetes.yaml")
-    eventually(lambda: len(namespace.pods()) == 3, DEADLINE_SECONDS)
-    before = [pod["metadata"]["uid"] for pod in namespace.pods()]
-    # If Kubernetes ever accepts this, the manual no longer needs its patch.
-    rejection = namespace.run(
-        "! kubectl apply --server-side --force-conflicts --dry-run=server -f kubernetes.yaml 2>&1"
-    )
-    assert "spec.updateStrategy.rollingUpdate" in rejection
-    namespace.run(upgrade)
-    path = f"/apis/apps/v1/namespaces/{namespace.name}/statefulsets/redpaxos"
-    applied = namespace.plane.request(path)
-    assert applied["spec"]["updateStrategy"] == {"type": "OnDelete"}
-    generation = applied["metadata"]["generation"]
-    eventually(lambda: namespace.plane.request(path)["status"]["observedGeneration"] == generation, DEADLINE_SECONDS)
-    assert [pod["metadata"]["uid"] for pod in namespace.pods()] == before
-
-
 def test_a_rollout_keeps_the_quorum_even_with_a_broken_image(namespace, deployed):
     _, kubelet = deployed
     (rollout,) = steps("docs/kubernetes.md", test_a_rollout_keeps_the_quorum_even_with_a_broken_image)

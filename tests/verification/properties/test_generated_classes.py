@@ -1,21 +1,23 @@
 """A replicated class behaves like a plain object, or rejects the call for a documented reason."""
 
+import lzma
 from collections import Counter
 
 import pytest
+from msgspec.msgpack import decode
 
 from redpaxos.paxos.storage.formats import RELEASE
+from tests.helpers.stores import SAMPLES
 from tests.verification.properties.classes.comparing import AUDIT, CALLS, Comparison, draw, failure_of, report
-from tests.verification.properties.classes.remote import run_in
 from tests.verification.properties.classes.sources import TABLES
 
 pytestmark = pytest.mark.timeout(300)
 
 SEEDS = range(200)
-# This many steps run in one release before the other takes over.
+# This many steps ran in release 5 before it saved the sample.
 FIRST_STEP_COUNT = 16
 # A known difference between the releases: this seed deletes an attribute that `__post_init__` derives. Release 5 stores
-# no deletion marker, so this release derives it again. Release 5 in turn loads this release's marker as an attribute.
+# no deletion marker, so this release derives it again.
 DELETING_SEED = 123
 
 
@@ -47,40 +49,12 @@ def test_no_call_differs_and_few_are_rejected():
     assert sum(counts["rejected", name] for name in CALLS) < counts.total() / 10, counts
 
 
-@pytest.fixture(scope="module")
-def outcomes_of_release_5(releases):
-    return run_in(releases[5], {seed: (draw(seed)[1][:FIRST_STEP_COUNT] + AUDIT, None) for seed in SEEDS})
-
-
-@pytest.fixture
-def stored_by_release_5(outcomes_of_release_5):
-    """The comparisons that release 5 passed, by seed."""
-    stored = {seed: saved for seed, saved in outcomes_of_release_5.items() if not isinstance(saved, str)}
+@pytest.mark.slow
+def test_rows_that_release_5_stored_load_with_all_their_attributes():
+    """The sample has the saved comparison of each seed that release 5 passed, so `draw()` must keep its results."""
+    stored = decode(lzma.decompress((SAMPLES / "release_5/generated_classes.msgpack.xz").read_bytes()))
     assert len(stored) > len(SEEDS) / 10
-    return stored
-
-
-@pytest.mark.slow
-def test_the_comparison_finds_the_lost_changes_of_release_5(outcomes_of_release_5):
-    """Runs all seeds on the wheel of that release."""
-    assert list(outcomes_of_release_5.values()).count("DifferenceError") >= 10
-
-
-@pytest.mark.slow
-def test_rows_that_release_5_stored_load_with_all_their_attributes(stored_by_release_5):
-    """Continues dozens of comparisons."""
-    for seed, saved in stored_by_release_5.items():
+    for seed, saved in stored.items():
         design, steps = draw(seed)
         error = failure_of(design, steps[FIRST_STEP_COUNT:], RELEASE, saved)
         assert (error is not None) == (seed == DELETING_SEED), f"seed {seed}: {design}: {error}"
-
-
-@pytest.mark.slow
-def test_release_5_loads_what_this_release_stores_during_an_upgrade(stored_by_release_5, releases):
-    """Runs dozens of comparisons in both releases."""
-    tasks = {}
-    for seed in stored_by_release_5:
-        design, steps = draw(seed)
-        tasks[seed] = AUDIT, Comparison(design, 5).run(steps[:FIRST_STEP_COUNT]).save()
-    outcomes = run_in(releases[5], tasks)
-    assert [seed for seed, outcome in outcomes.items() if isinstance(outcome, str)] == [DELETING_SEED]

@@ -15,7 +15,7 @@ import pytest
 from tests.helpers.parts import REPEAT
 
 ALWAYS = ("tests/compatibility/", "tests/project/kubernetes/")
-"""No other engine checks upgrades from older releases, or the manifests."""
+"""No other engine uses the second server, or checks the manifests."""
 
 
 def select(tests: list[str], count: int | None, seed: int) -> set[str]:

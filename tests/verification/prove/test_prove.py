@@ -74,10 +74,10 @@ def test_a_background_engine_is_stopped_cleanly_with_the_run(tmp_path):
     assert log.read_text() == "begun\nstopped\n"
 
 
-def test_a_sample_of_the_long_tests_has_all_upgrades_and_depends_on_the_seed():
-    upgrade = "tests/compatibility/test_upgrade.py::test"
-    tests = [*map(str, range(100)), upgrade]
-    assert {upgrade} == select(tests, 0, 1) < select(tests, 5, 1) < select(tests, 6, 1) != select(tests, 6, 2)
+def test_a_sample_of_the_long_tests_has_the_required_ones_and_depends_on_the_seed():
+    required = "tests/compatibility/test_second_server.py::test"
+    tests = [*map(str, range(100)), required]
+    assert {required} == select(tests, 0, 1) < select(tests, 5, 1) < select(tests, 6, 1) != select(tests, 6, 2)
     assert select(tests, 1000, 1) == select(tests, None, 1) == set(tests)
 
 
