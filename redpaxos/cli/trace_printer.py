@@ -19,7 +19,6 @@ from redpaxos.config.options import secret_in
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.effects import BROADCAST_TARGETS, EVERYONE
 from redpaxos.paxos.groups import decree_group
-from redpaxos.support.extras import extras_of, with_extras
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import HEARTBEATS, ProtocolEvent, draw_events
 from redpaxos.tracing.listener import Listener
@@ -69,7 +68,7 @@ class IdFilter:
                 if event.kind == "accept":
                     self._proposals.append((event.group, event.ballot, event.slot or 0))
                 ids = self._id, *(other for other in event.ids if other != self._id)
-                yield with_extras(replace(event), {**extras_of(event), "ids": ids})
+                yield replace(event, ids=ids)
             elif any(_answers(event, *proposal) for proposal in self._proposals):
                 yield event
 

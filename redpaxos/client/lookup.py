@@ -6,10 +6,10 @@ from redpaxos.errors import RejectedError
 from redpaxos.paxos.messages.log import IdStatus
 from redpaxos.rpc.arguments import checked_id
 from redpaxos.rpc.thread import ClientThread
-from redpaxos.support.extras import Extensible, extra_property, extras_of, with_extras
+from redpaxos.support.comparison import PartlyCompared
 
 
-class Lookup(Extensible, frozen=True):
+class Lookup(PartlyCompared, frozen=True, repr_omit_defaults=True):
     """What the log knows of an id. It is truthy only if the id is committed.
 
     >>> revision = cluster.propose("paid", id="order-7").revision
@@ -22,6 +22,8 @@ class Lookup(Extensible, frozen=True):
       forgotten any id: the id may then have belonged to an entry below `first_id_revision`.
     - `revision` is that of the id's entry, or of the first entry of its batch. It is None unless the id is committed.
     - `trimmed` is whether that entry's value has been deleted.
+    - `is_producer` is whether the id is absent because it names a producer or an import, whose entries have other ids.
+      Producer.resume() tells how far a producer has got.
 
     A proposal that is still in flight is absent, and may be committed later.
     """
@@ -31,18 +33,9 @@ class Lookup(Extensible, frozen=True):
     revision: int | None
     trimmed: bool
     first_id_revision: int
+    is_producer: bool = False
 
-    @extra_property
-    def is_producer(self) -> bool:
-        """Return whether the id is absent because it names a producer or an import, whose entries have other ids.
-
-        Producer.resume() tells how far a producer has got. This is False if the leader runs a release before 0.9.
-        """
-        return "is_producer" in extras_of(self)
-
-    def __repr__(self) -> str:
-        fields = super().__repr__()
-        return f"{fields[:-1]}, is_producer=True)" if self.is_producer else fields
+    _IGNORED = ("is_producer",)
 
     def __bool__(self) -> bool:
         return self.revision is not None
@@ -55,5 +48,6 @@ def look_up(thread: ClientThread, command_id: str | UUID, timeout: float) -> Loo
     command_id = checked_id(command_id)
     position = thread.run(thread.engine.reads.look_up, command_id, timeout)
     revision = position.revision or None
-    found = Lookup(command_id, position.status, revision, position.is_trimmed, position.first_id_revision)
-    return with_extras(found, {"is_producer": True}) if position.is_producer else found
+    return Lookup(
+        command_id, position.status, revision, position.is_trimmed, position.first_id_revision, position.is_producer
+    )

@@ -1,4 +1,4 @@
-"""The Decision of an erased entry. Pickles name this module."""
+"""The Decision of an erased entry."""
 
 from typing import TYPE_CHECKING, Any
 

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, decree_name
-from redpaxos.support.extras import Extensible, extra_property, extras_of
+from redpaxos.support.comparison import PartlyCompared
 from redpaxos.support.text import printable, shortened
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Row, describe_ballot, draw
 
@@ -33,7 +33,7 @@ class ReportedVote(Struct, frozen=True):
     value: str
 
 
-class ProtocolEvent(Extensible, frozen=True):
+class ProtocolEvent(PartlyCompared, frozen=True):
     """A Paxos message that was sent. Only a response shows whether it arrived."""
 
     time: float  # When it was received, as Unix time.
@@ -48,18 +48,10 @@ class ProtocolEvent(Extensible, frozen=True):
     promised: Ballot | None = None  # The ballot for which the acceptor refuses.
     votes: tuple[ReportedVote, ...] = ()
     inferred: bool = False  # A node's response to itself, which was not published but follows from its next step.
+    ids: tuple[str, ...] = ()  # Of the proposals in the value, or in the reported votes.
+    conditional: bool = False  # The value has an append whose condition is checked only after the slot is decided.
 
-    @extra_property
-    def ids(self) -> tuple[str, ...]:
-        """Return the ids of the proposals in the value, or in the reported votes."""
-        ids: tuple[str, ...] = extras_of(self).get("ids", ())
-        return ids
-
-    @extra_property
-    def conditional(self) -> bool:
-        """Return whether the value has an append with a condition, which is checked only after the slot is decided."""
-        is_conditional: bool = extras_of(self).get("conditional", False)
-        return is_conditional
+    _IGNORED = ("ids", "conditional")
 
     def line(self, *, names_group: bool = True, shows_ids: bool = False) -> str:
         """Format the event as a line of `redpaxos trace`."""
