@@ -76,6 +76,6 @@ class OwnChannelCheck:
     def report(self) -> dict[str, str | bool]:
         """Report a problem also until the first message arrives, so that a rollout stops at a denied node."""
         if self.has_failed:
-            # `status --check` reads `is_mute`, also in older versions.
+            # `status --check` reads `is_mute`.
             return {"channel_problem": self._problem, "is_mute": True}
         return {} if self._arrived_count else {"channel_problem": self._problem}
