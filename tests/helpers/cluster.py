@@ -25,7 +25,6 @@ from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
 from redpaxos.errors import RedpaxosError
-from redpaxos.paxos.releases import ID_RELEASE
 from tests.helpers.forks import Fork
 from tests.helpers.releases import Release
 from tests.helpers.servers import RedisServer, freeze
@@ -270,8 +269,7 @@ def is_settled(reports, names: Collection[str]) -> bool:
     """Return whether these reports show a settled cluster with all the named nodes."""
     leaders = {report["leader"] for report in reports if "leader" in report}
     are_all_running = {report["node"] for report in reports} >= set(names)
-    needs_id = all(report.get("highest_release", 1) >= ID_RELEASE for report in reports)
-    have_all_joined = all(report.get("admitted", True) and (not needs_id or report["cluster_id"]) for report in reports)
+    have_all_joined = all(report.get("admitted", True) and report["cluster_id"] for report in reports)
     return are_all_running and have_all_joined and len(leaders) == 1 and all(leaders)
 
 

@@ -10,7 +10,8 @@ MOUNT = "/etc/redpaxos"
 
 def client_secret(url: str, secret: str) -> dict[str, str]:
     """Return the files of the production setup, for a server that has only its default user."""
-    config = {"cluster": "main", "redis": url, "login_file": f"{MOUNT}/login", "secret_file": f"{MOUNT}/secret"}
+    files = {"credentials_file": f"{MOUNT}/login", "secret_file": f"{MOUNT}/secret"}
+    config = {"cluster": "main", "redis": url, **files}
     text = "".join(f"{key} = {json.dumps(value)}\n" for key, value in config.items())
     return {"config.toml": text, "ca.pem": "", "secret": secret, "app.login": "default\nany\n"}
 
