@@ -14,7 +14,7 @@ from redpaxos.paxos.machines.raised import Raised
 
 OLD_STATE_ADVICE = (
     "if a replicated class has changed since 0.4 ran it, start this node with the previous version of the class, and "
-    "change it after its conversion (CHANGELOG.md)"
+    "change it after its conversion (UPGRADING.md)"
 )
 """The advice shown when a node's version of a class does not match the old state or the old calls."""
 
