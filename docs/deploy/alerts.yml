@@ -29,19 +29,18 @@ groups:
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "The cluster will lose its quorum if one more node fails. Run `redpaxos status` to see which members are missing."}
-      # The last condition of these two rules skips a rolling upgrade, in which older nodes do not report their copies.
       - alert: RedpaxosCopiesFew
-        expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) > 0 and count by (job) (redpaxos_complete_copies) >= count by (job) (redpaxos_release)
+        expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) > 0
         for: 5m
         labels: {severity: critical}
         annotations: {summary: "Old votes are deleted, and too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner with a data directory, and replace no node until it is ready. If no node has one, only an old disk or a backup helps: run `redpaxos status`."}
       - alert: RedpaxosReplicaAbsent
-        expr: (max by (job, replica) (redpaxos_replica_expected) unless max by (job, replica) (redpaxos_replica_running)) and on (job) min by (job) (redpaxos_release) >= 12
+        expr: max by (job, replica) (redpaxos_replica_expected) unless max by (job, replica) (redpaxos_replica_running)
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.replica }} has a copy of the log, but is down or not scraped. Start it on its disk, or run `redpaxos actor retire`."}
       - alert: RedpaxosVotesKept
-        expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) == 0 and count by (job) (redpaxos_complete_copies) >= count by (job) (redpaxos_release)
+        expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) == 0
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "The acceptors' disks grow, because too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner with a data directory."}

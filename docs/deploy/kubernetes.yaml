@@ -50,9 +50,8 @@ spec:
   # After an outage no pod should wait for another, since any two are a quorum.
   podManagementPolicy: Parallel
   # A rolling update of parallel pods ignores the disruption budget, and stops a pod while another is unready, which loses
-  # the quorum. Use kubernetes-rollout.sh instead. The null removes the default of an existing StatefulSet. A server-side
-  # apply ignores the null, so such a StatefulSet first needs the `kubectl patch` in UPGRADING.md.
-  updateStrategy: {type: OnDelete, rollingUpdate: null}
+  # the quorum. Use kubernetes-rollout.sh instead.
+  updateStrategy: {type: OnDelete}
   selector:
     matchLabels: {app.kubernetes.io/name: redpaxos}
   template:

@@ -72,7 +72,7 @@ def test_the_budget_and_the_service_find_the_pods_and_a_quorum_stays():
     assert budget["selector"]["matchLabels"] == KINDS["Service"]["spec"]["selector"] == POD["metadata"]["labels"]
     assert budget["maxUnavailable"] < KINDS["StatefulSet"]["spec"]["replicas"] / 2
     # A rolling update would ignore the budget.
-    assert KINDS["StatefulSet"]["spec"]["updateStrategy"] == {"type": "OnDelete", "rollingUpdate": None}
+    assert KINDS["StatefulSet"]["spec"]["updateStrategy"] == {"type": "OnDelete"}
 
 
 @pytest.mark.server
@@ -164,9 +164,9 @@ def test_prometheus_accepts_the_alerts_and_the_queries_of_the_dashboard(tmp_path
         ({"damaged_rows": 1}, ["StoreDamaged"]),
         ({"repaired_rows_total": "0 0 1"}, ["StoreRepaired"]),
         ({"repaired_rows_total": 1}, ["StoreRepaired"]),
-        ({"complete_copies": 2, "needed_copies": 2, "deleted_slots": 9, "release": 8}, []),
-        ({"complete_copies": 1, "needed_copies": 2, "deleted_slots": 9, "release": 8}, ["CopiesFew"]),
-        ({"complete_copies": 1, "needed_copies": 2, "deleted_slots": 0, "release": 8}, ["VotesKept"]),
+        ({"complete_copies": 2, "needed_copies": 2, "deleted_slots": 9}, []),
+        ({"complete_copies": 1, "needed_copies": 2, "deleted_slots": 9}, ["CopiesFew"]),
+        ({"complete_copies": 1, "needed_copies": 2, "deleted_slots": 0}, ["VotesKept"]),
         ({"consumer_lag": 9, "consumer_workers": 1, "consumer_parked_streams": 1}, ["ConsumerParked"]),
         ({"consumer_lag": 10001, "consumer_workers": 1}, ["ConsumerLagging"]),
         ({"consumer_lag": 9, "consumer_workers": 0}, ["ConsumerLagging"]),
