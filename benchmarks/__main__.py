@@ -179,7 +179,7 @@ def _choose_plans(names: tuple[str, ...], load: str | None, delay_milliseconds: 
 @click.option(
     "--before",
     type=click.Path(path_type=Path, exists=True),
-    help="A checkout of release 4 or later, or the Python of its environment, to compare with.",
+    help="A checkout of 0.12 or later, or the Python of its environment, to compare with.",
 )
 @click.option(
     "--json",

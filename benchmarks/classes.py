@@ -105,7 +105,6 @@ def _filled_cluster(checkout: Checkout, row_count: int, directory: Path) -> Iter
         nodes.start(options=("--machines", "table=class_load:Table"))
         with nodes.client() as client:
             eventually(lambda: client.propose("first", id="first"), _READY_SECONDS)
-            eventually(lambda: all(report["cluster_release"] == report["release"] for report in client.status()))
         command = [*prefix, checkout.python, "-m", "class_load", nodes.url, nodes.name, str(row_count)]
         with closing(Child(command, directory / "load.log", talks=True)) as load:
             yield FilledCluster(nodes, load)

@@ -1,8 +1,8 @@
 """A replicated class with many rows, and a program that calls it: `python -m class_load URL CLUSTER ROW_COUNT`.
 
-The nodes and the proxies of an older checkout run this file too, so it imports only names that exist in release 4. The
-program fills the table and prints an empty line. For each line `KIND CALLER_COUNT SECONDS` it then prints the seconds
-that each call took.
+The nodes and the proxies of an older checkout run this file too, so it imports only documented names. The program fills
+the table and prints an empty line. For each line `KIND CALLER_COUNT SECONDS` it then prints the seconds that each call
+took.
 """
 
 import json

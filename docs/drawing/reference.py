@@ -64,8 +64,6 @@ def field_docs(kind: type) -> dict[str, str]:
 
 def _command_rows() -> Iterator[tuple[str, ...]]:
     for name, command in cli.commands.items():
-        if command.hidden:
-            continue
         subcommands = ", ".join(f"`{each}`" for each in getattr(command, "commands", ()))
         yield f"`{name}`", subcommands, command.get_short_help_str(_SUMMARY_CHARACTERS)
 
@@ -117,10 +115,9 @@ def _command(context: click.Context, depth: int) -> Iterator[str]:
         yield f"``{option}``\n   {_escaped(text)}"
     yield from _help(command.epilog or "")
     for name, child in sorted(getattr(command, "commands", {}).items()):
-        if not child.hidden:
-            child_context = click.Context(child, context, name, **child.context_settings)
-            yield _heading(child_context.command_path, depth + 1)
-            yield from _command(child_context, depth + 1)
+        child_context = click.Context(child, context, name, **child.context_settings)
+        yield _heading(child_context.command_path, depth + 1)
+        yield from _command(child_context, depth + 1)
 
 
 def _help(text: str) -> Iterator[str]:

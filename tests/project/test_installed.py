@@ -85,8 +85,7 @@ def test_the_description_needs_no_file_of_the_repository_and_has_the_readmes_pro
     programs = [block.text for block in blocks(description) if block.language == "python"]
     assert programs == [block.text for block in blocks("README.md") if block.language == "python"]
     listed = {quoted(extra)[0] for extra, _ in table(description, "| extra")}
-    # The extra `port` is an alias of `gateway`.
-    assert listed == project["optional-dependencies"].keys() - {"dev", "test", "port"}
+    assert listed == project["optional-dependencies"].keys() - {"dev", "test"}
 
 
 class Environment:

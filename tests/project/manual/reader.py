@@ -52,7 +52,6 @@ _VARYING = (
     (re.compile(r"\b\d+\.n\d\b"), "BALLOT"),
     (re.compile(r'"slot":\d+'), '"slot":SLOT'),
     (re.compile(r"\b[0-9a-f]{32}\b"), "ID"),
-    (re.compile(r"0\.1, and will finalize the upgrade to (0\.\d+) in a moment"), r"\1"),
     (re.compile(r"n\d (leads|is the leader)"), "LEADER leads"),
     (
         re.compile(r"(n\d\s+acceptor,proposer)\s+(following|leading)\s+n\d\s+BALLOT\s+\d+"),

@@ -11,8 +11,7 @@ from redpaxos.cli.exit_codes import ExitCode, exit_code_of
 from redpaxos.config.options import ConfigFile, read_config
 from redpaxos.gateway.serving import monitoring
 from redpaxos.node import metrics
-from redpaxos.paxos.aliases import ALIASES
-from redpaxos.paxos.settings import EXTENDED_NAMES, SETTING_NAMES, Settings
+from redpaxos.paxos.settings import Settings
 from tests.project.manual.api import REFERENCE
 from tests.project.manual.pages import PAGES, ROOT, blocks, quoted, read, table
 
@@ -36,8 +35,6 @@ _UNITS = {"": 1, "KiB": 1024, "MiB": 1024 * 1024}
 
 def test_every_option_of_a_node_is_listed_with_its_variable_and_default():
     for parameter in cli.commands["node"].commands["run"].params:
-        if parameter.name in ALIASES:
-            continue
         name = parameter.opts[-1] if parameter.param_type_name == "option" else "NAME"
         default = parameter.default[0] if isinstance(parameter.default, list) else parameter.default
         assert OPTIONS.get(name) == (parameter.envvar, str(default) if type(default) in (str, int) else ""), name
@@ -50,7 +47,7 @@ def test_the_listed_options_are_the_keys_of_the_file():
 
 def variables_of(command):
     """Return the variables of a command's options, and of the commands below it."""
-    own = {parameter.envvar for parameter in command.params if parameter.envvar and parameter.name not in ALIASES}
+    own = {parameter.envvar for parameter in command.params if parameter.envvar}
     return own.union(*map(variables_of, getattr(command, "commands", {}).values()))
 
 
@@ -65,7 +62,7 @@ def section(page, heading):
 
 
 def test_every_command_is_listed():
-    groups = {name: getattr(command, "commands", [""]) for name, command in cli.commands.items() if not command.hidden}
+    groups = {name: getattr(command, "commands", [""]) for name, command in cli.commands.items()}
     commands = {f"{name} {below}".strip() for name, group in groups.items() for below in group}
     rows = table("docs/reference.md", "| command")
     listed = {f"{quoted(name)[0]} {below}".strip() for name, group, _ in rows for below in quoted(group) or [""]}
@@ -92,7 +89,7 @@ def test_every_setting_is_listed_with_its_default():
         for name, default in zip(quoted(names), defaults.split(", "), strict=True):
             number, _, unit = default.partition(" ")
             listed[name] = True if default == "true" else float(number) * _UNITS[unit]
-    assert listed == {name: getattr(Settings(), name) for name in SETTING_NAMES + EXTENDED_NAMES}
+    assert listed == Settings().as_dict()
 
 
 def test_the_settings_that_other_pages_name_exist_and_have_the_values_given():
@@ -100,7 +97,7 @@ def test_the_settings_that_other_pages_name_exist_and_have_the_values_given():
     text = "".join(read(page) for page in PAGES if page != "docs/monitoring.md")
     text = text.replace(section("docs/reference.md", "Metrics"), "")
     assert set(re.findall(r"`(?!redpaxos_|max_payload_bytes`)(\w+_(?:seconds|bytes|slots|days))`", text)) <= set(
-        SETTING_NAMES + EXTENDED_NAMES
+        Settings().as_dict()
     )
     assert [
         name

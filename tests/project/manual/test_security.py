@@ -17,7 +17,7 @@ import redpaxos
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.effects import EVERYONE, PROPOSERS
 from redpaxos.transport.open import open_transport
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster
 from tests.helpers.servers import RedisServer
 from tests.project.manual.pages import ROOT, blocks
 
@@ -120,7 +120,6 @@ def test_a_node_without_the_rule_for_replies_chooses_values_and_replies_once_it_
         cluster.start()
         with cluster.client() as client:
             client.kv.put("ready", b"", timeout=60)
-            eventually(lambda: {report["cluster_release"] >= 6 for report in client.status()} == {True})
         with redis.Redis.from_url(url_of(server, "door")) as door, door.pubsub() as answers:
             for channel in ("redpaxos:demo:chosen", "redpaxos:demo:reply:mine"):
                 answers.subscribe(channel)
