@@ -109,8 +109,7 @@ def _parts(name: str, value: Any, kind: Any) -> list[tuple[str, Any, Any]] | Non
     if not _is_struct(kind):
         return None
     if isinstance(value, kind):
-        # Unlike asdict(), getattr() also resolves a field that is an alias.
-        given = {field: getattr(value, field) for field in kind.__struct_fields__}
+        given = msgspec.structs.asdict(value)
     elif isinstance(value, Mapping) and not kind.__struct_config__.array_like:
         given = dict(value)
     else:

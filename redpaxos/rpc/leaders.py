@@ -50,6 +50,8 @@ _SHARE_SECONDS = 0.05
 """Searches that start within this interval share one request."""
 _UPGRADE_SECONDS = 5.0
 """If all nodes are up and upgraded, a cluster finalizes the upgrade within this time of electing a leader."""
+_CLAIM_SECONDS = 1.0
+"""A leader that is asked repeatedly, and has not claimed the lead for this long, counts as lost."""
 _TRANSFER_REPEAT_SECONDS = 0.3
 _TRANSFER_SECONDS = 5.0
 """How long the client waits for one leader to transfer leadership. A leader reports a failed transfer sooner."""
@@ -136,40 +138,44 @@ class LeaderFinder:
         if self.owner == proposer:
             self.owner = None
 
-    async def require_release(self, release: int, what: str, timeout: float, leaving: tuple[str, ...] = ()) -> None:
+    async def require_release(self, release: int, what: str, timeout: float) -> None:
         """Wait until the cluster version reaches this release. `what` names the feature that needs the release.
 
-        The request asks the leader to finalize the upgrade to that release, ignoring the members that are `leaving`.
-        Raises RejectedError if the cluster stays on an older release, and NotDoneError if no leader responds.
+        The request asks the leader to finalize the upgrade to that release. Raises RejectedError if the cluster stays
+        on an older release although it has a leader, and NotDoneError without a leader.
         """
         connection = self._connection
-        deadline = self._loop.now + timeout
+        loop = self._loop
+        deadline = loop.now + timeout
+        led_at = -math.inf  # When a proposer last claimed to lead.
 
         async def ask(until: float, is_enough: Callable[[str, WireMessage], bool]) -> bool:
-            request = FindLeader(release, leaving)
+            request = FindLeader(release)
             response = await connection.ask(PROPOSERS, request, until, accept=is_enough, repeat_seconds=SEARCH_SECONDS)
             return response is not None
 
-        def is_finalized(*_: object) -> bool:
+        def is_finalized(node: str, answer: WireMessage) -> bool:
+            nonlocal led_at
+            if isinstance(answer, LeaderInfo) and answer.leader == node:
+                led_at = loop.now
             return connection.release >= release
 
         def is_finalized_or_leads(node: str, answer: WireMessage) -> bool:
-            return is_finalized() or getattr(answer, "leader", "") == node
+            return is_finalized(node, answer) or (isinstance(answer, LeaderInfo) and answer.leader == node)
 
-        if is_finalized():
-            return
-        if not await ask(deadline, is_finalized_or_leads):
-            raise connection.silence(f"no leader answered within {timeout} s")
-        if is_finalized():
-            return
-        # The cluster has a leader, so it finalizes the upgrade soon, unless a node is outdated or down.
-        if not await ask(min(deadline, self._loop.now + _UPGRADE_SECONDS), is_finalized):
-            problem = f"{what} requires redpaxos 0.{release}, but the cluster version is 0.{connection.release}"
-            advice = (
-                "upgrade all nodes and keep them running to finalize the upgrade; redpaxos status shows which are "
-                "pending, or held back by their setting max_cluster_version"
-            )
-            raise RejectedError(f"{problem}: {advice}")
+        while connection.release < release:
+            if not await ask(deadline, is_finalized_or_leads):
+                raise connection.silence(f"no leader answered within {timeout} s")
+            # The cluster has a leader, so it finalizes the upgrade soon, unless a node is outdated or down.
+            if connection.release >= release or await ask(min(deadline, loop.now + _UPGRADE_SECONDS), is_finalized):
+                return
+            if self.leader is not None and loop.now - led_at < _CLAIM_SECONDS:  # Otherwise the quorum is lost.
+                problem = f"{what} requires redpaxos 0.{release}, but the cluster version is 0.{connection.release}"
+                advice = (
+                    "upgrade all nodes and keep them running to finalize the upgrade; redpaxos status shows which are "
+                    "pending, or held back by their setting max_cluster_version"
+                )
+                raise RejectedError(f"{problem}: {advice}")
 
     async def transfer(self, transferee: str, timeout: float) -> None:
         """Transfer leadership to a node, and wait until it is the leader.

@@ -4,13 +4,6 @@ from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.paxos.messages.reads import RESTORING
 
 
-class RestoringError(NotDoneError, RejectedError):
-    """An operation was not executed, because a backup is being restored. A retry succeeds after the restore.
-
-    It is also a RejectedError, which is what programs for 0.8 and earlier catch in this case.
-    """
-
-
-def rejection(reason: str) -> RejectedError:
-    """Return the error for an operation that the cluster has rejected for this reason."""
-    return RestoringError(reason) if reason.startswith(RESTORING) else RejectedError(reason)
+def rejection(reason: str) -> NotDoneError | RejectedError:
+    """Return the error for an operation that the cluster has refused. A retry succeeds once a restore has finished."""
+    return NotDoneError(reason) if reason.startswith(RESTORING) else RejectedError(reason)

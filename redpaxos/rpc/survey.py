@@ -15,7 +15,7 @@ _DAY_SECONDS = 24 * 60 * 60
 
 
 class Limits(NamedTuple):
-    """The settings of a cluster. A setting is None if it is unknown, because nodes before release 8 report none."""
+    """The settings of a cluster. A setting is None if no node has reported it."""
 
     window_seconds: float | None  # How long ids are kept; infinite if they never expire.
     value_bytes: int | None

@@ -24,6 +24,7 @@ class Rig:
 
     def __init__(self, only_node="", settings=CALL_SETTINGS):
         self.now, self.due = 1000.0, math.inf
+        self.release = RELEASE  # The cluster version that the nodes report.
         self.failure = None  # What publish() raises.
         self.engine = Engine(
             self, "test", "client-1", codec=CODEC, random=Random(1), only_node=only_node, settings=settings
@@ -64,7 +65,7 @@ class Rig:
         """Return a function for run_pass() that delivers a node's messages in one frame."""
         channel = Channels("test").outgoing("client-1", node)
         framed = tuple(GroupMessage(group, message) for message in messages)
-        envelope = Envelope("test", node, "", "", 1, next(self._numbers), framed, offer=RELEASE)
+        envelope = Envelope("test", node, "", "", 1, next(self._numbers), framed, offer=self.release)
         return lambda: self.engine.connection.receive(channel, CODEC.encode(envelope, channel))
 
     def names(self, node, leader, incarnation=1, members=()):

@@ -5,7 +5,6 @@ import pytest
 from redpaxos.errors import ConflictError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.wire import OVERLOADED, LeaderInfo, Outcome, OutcomeKind, SubmitAppend
-from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import Append, Entry
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.transport.base import TransportDownError
@@ -142,19 +141,6 @@ def test_an_overloaded_leader_ends_an_append_unless_it_retries():
     call.wait(0.1)
     call.answer(OutcomeKind.DONE, call.retry(), ENTRIES)
     assert call.task.take() == ENTRIES
-
-
-def test_nothing_is_sent_to_a_cluster_that_is_not_finalized(monkeypatch):
-    monkeypatch.setattr("tests.rpc.rig.RELEASE", APPEND_RELEASE - 1)
-    rig = Rig()
-    task = rig.start(rig.engine.append(PAIR, TIMEOUT))
-    rig.names("n1", "n1")
-    rig.wait(TIMEOUT)
-    with pytest.raises(
-        RejectedError, match=r"if_last_revision requires redpaxos 0\.7, but the cluster version is 0\.6"
-    ):
-        task.take()
-    assert not any(isinstance(message, SubmitAppend) for _, message in rig.sent())
 
 
 @pytest.mark.parametrize(

@@ -1,7 +1,6 @@
 """A chain of appends gets its outcomes from a leader of any speed."""
 
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend
-from redpaxos.paxos.releases import CHAIN_RELEASE
 from redpaxos.paxos.values import Append
 from redpaxos.rpc.chains import submit_chain
 from tests.rpc.rig import Rig
@@ -10,7 +9,6 @@ from tests.rpc.rig import Rig
 def test_a_leader_that_needs_ten_seconds_for_each_attempt_is_awaited():
     rig = Rig()
     rig.names("n1", "n1")
-    rig.engine.connection.release = CHAIN_RELEASE
     task = rig.start(submit_chain(rig.engine, [Append("a", (b"1",))], 60))
     while not task.outcomes:
         rig.names("n1", "n1")

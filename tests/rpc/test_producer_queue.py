@@ -5,10 +5,9 @@ from functools import partial
 
 import pytest
 
-from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend
-from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.slots.placeholders import trimmed_value, trimmed_values
 from redpaxos.paxos.values import Entry
 from redpaxos.rpc.futures import Reply
@@ -111,15 +110,6 @@ def test_an_abandoned_producer_finishes_only_the_batch_in_flight():
     sender.commit(*sender.batches(), b"1")
     assert sender.errors() == [type(None), NotDoneError]
     assert sender.batches() == []
-
-
-def test_a_cluster_that_is_not_finalized_rejects_the_whole_batch(monkeypatch):
-    monkeypatch.setattr("tests.rpc.rig.RELEASE", APPEND_RELEASE - 1)
-    sender = Sender()
-    sender.send(b"1", b"2")
-    sender.names("n1", "n1")
-    sender.wait(TIMEOUT)
-    assert sender.errors() == [RejectedError, RejectedError]
 
 
 @pytest.mark.parametrize(("middle", "error"), [(b"2", type(None)), (b"0", IdUsedError)])

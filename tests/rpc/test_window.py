@@ -66,14 +66,6 @@ def test_large_answers_stay_within_the_window_even_if_the_client_expects_small_o
     assert (rig.engine.window.used_bytes, rig.engine.window.turns) == (0, {})
 
 
-def test_an_older_cluster_is_sent_no_size_limit_and_gets_few_reads_at_a_time():
-    rig = led()
-    rig.engine.connection.release = 4
-    read(rig, 40)
-    reads = sent(rig, Read)
-    assert ({one.room_bytes for one in reads}, len(reads)) == ({0}, 8)
-
-
 def test_many_watches_get_a_large_value_window_by_window():
     rig = led()
     tasks = [rig.start(rig.engine.reads.watch("kv", b"", "p1", 60.0)) for _ in range(40)]

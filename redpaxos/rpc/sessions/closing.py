@@ -1,8 +1,7 @@
 """Close sessions, and confirm that those of a closed client have ended, which releases its locks and ephemeral keys.
 
-CloseSession has no response. The client therefore sends a keep-alive with it. Once the close is committed, a leader of
-any release responds to that keep-alive with EXPIRED. This module uses timers, because the loop of a closed client runs
-no tasks.
+CloseSession has no response. The client therefore sends a keep-alive with it. Once the close is committed, the leader
+responds to that keep-alive with EXPIRED. This module uses timers, because the loop of a closed client runs no tasks.
 """
 
 import logging

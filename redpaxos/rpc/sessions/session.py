@@ -29,7 +29,7 @@ from redpaxos.paxos.settings import CallSettings
 from redpaxos.paxos.values import MAX_OPERATION_COUNT, OpenSession, Operations
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, ProposerId, leads
-from redpaxos.rpc.restores import RestoringError, rejection
+from redpaxos.rpc.restores import rejection
 from redpaxos.rpc.sessions.backlog import PendingOperation, SessionBacklog
 from redpaxos.rpc.sessions.closing import request_close
 from redpaxos.rpc.sessions.deadlines import DeadlineTimer
@@ -454,7 +454,7 @@ class ClientSession:
         if self._sessions.is_closed:
             return NotDoneError(CLOSED)
         if reason:
-            return RestoringError(reason) if self._refusal == RESTORING else NotDoneError(reason)
+            return NotDoneError(reason)
         return self._connection.silence(f"no leader accepted it within {pending.timeout} s")
 
     def _end(self, pending: PendingOperation, outcome: bytes | Exception) -> None:
