@@ -46,16 +46,10 @@ class _Receivable:
         return vars(self)
 
     def __copy__(self) -> Self:
-        return self._copy_with(self._attributes())
+        return self._copy_with(vars(self))
 
     def __deepcopy__(self, memo: dict[int, Any]) -> Self:
-        return self._copy_with(copy.deepcopy(self._attributes(), memo))
-
-    def _attributes(self) -> dict[str, Any]:
-        """Return everything but the receipt. A subclass may keep its fields in slots."""
-        state = object.__getstate__(self)
-        in_slots = state[1] if isinstance(state, tuple) else {}
-        return vars(self) | {name: value for name, value in in_slots.items() if name != "_receipt"}
+        return self._copy_with(copy.deepcopy(vars(self), memo))
 
     def _copy_with(self, attributes: dict[str, Any]) -> Self:
         duplicate = object.__new__(type(self))
@@ -110,8 +104,6 @@ class _LazyValues:
     if not TYPE_CHECKING:  # A type checker would accept any attribute.
         # Without this method, msgspec would read the dictionary directly, and miss a value that is not decoded yet.
         def __getattr__(self, name: str) -> Any:
-            if hasattr(super(), "__getattr__"):  # A subclass may have a mixin.
-                return super().__getattr__(name)
             return object.__getattribute__(self, name)
 
         @property

@@ -173,16 +173,16 @@ def test_an_undecided_learner_shows_where_a_published_value_went_and_how_to_deci
 
 @pytest.mark.parametrize("wrong", ["redis://user:hunter2@127.0.0.1:1", fakeredis.FakeRedis(), memory_network, 1, None])
 def test_a_wrong_first_argument_is_named_without_its_value(wrong):
-    class Legacy(Acceptor):
-        def __init__(self, node, network):
-            super().__init__(node, network)
+    class Own(Acceptor):
+        def __init__(self, network, name, acceptors):
+            super().__init__(network, name, acceptors)
 
     for start in (
         lambda: Acceptor.start(wrong, 1, [1]),
         lambda: Acceptor.start(wrong, [1]),
         lambda: Acceptor.start(wrong, memory_network(), [1]),
         lambda: Acceptor.start(network=wrong, name=1, acceptors=[1]),
-        lambda: Legacy.start(wrong, 1, [1]),
+        lambda: Own.start(wrong, 1, [1]),
     ):
         with pytest.raises(redpaxos.AddressError, match=r"start\(\) must be a network.*redis_network") as raised:
             start()

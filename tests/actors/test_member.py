@@ -144,19 +144,10 @@ def test_an_exception_anywhere_in_a_subclass_frees_the_directory(network, tmp_pa
     assert Acceptor.start(network, 1, [1], data_dir=tmp_path).is_alive()
 
 
-def test_a_constructor_for_release_6_may_have_other_names_and_an_option(network):
-    class Labelled(Acceptor):
-        def __init__(self, n, net, label="default"):
-            super().__init__(n, net)
-            self.label = label
-
-    assert Labelled.start(network, 1, [1]).label == "default"
-
-
-def test_a_subclass_for_release_6_keeps_its_constructor_attributes_and_stop(network):
+def test_the_reference_has_the_attributes_of_a_subclass_and_calls_its_stop(network):
     class Counting(Proposer):
-        def __init__(self, node, network):
-            super().__init__(node, network)
+        def __init__(self, network, name, acceptors):
+            super().__init__(network, name, acceptors)
             self.count = 0
 
         def propose(self, value):
@@ -169,58 +160,15 @@ def test_a_subclass_for_release_6_keeps_its_constructor_attributes_and_stop(netw
 
     acceptor = Acceptor.start(network=network, name=1, acceptors=[1])
     with Counting.start(network, 1, [acceptor]) as proposer:
-        assert isinstance(proposer, Counting)
-        assert not isinstance(proposer, Acceptor)
+        assert isinstance(proposer, pykka.ActorRef)
+        assert (proposer.actor_class, proposer.actor_ref) == (Counting, proposer)
+        assert pykka.ActorRegistry.get_by_class(Counting) == [proposer]
         proposer.count = 10
         assert proposer.propose("blue").mine
         assert Proposer.propose(proposer, "red").value == "blue"
     assert (proposer.name, proposer.role, proposer.count, proposer.is_alive()) == ("p1", "proposer", -11, False)
     with pytest.raises(redpaxos.NotDoneError):
         proposer.propose("green")
-
-
-@pytest.mark.parametrize("name", ["ask", "tell", "proxy", "is_alive"])
-def test_a_subclass_keeps_a_method_whose_name_actor_ref_also_uses(network, name):
-    kind = type("Own", (Proposer,), {name: lambda self, value: self.propose(value, timeout=SECONDS).value})
-    Acceptor.start(network, 1, [1])
-    with kind.start(network, 1, [1]) as proposer:
-        assert getattr(proposer, name)("blue") == "blue"
-        assert isinstance(proposer, kind)
-        assert proposer in set(pykka.ActorRegistry.get_all())
-        proxy = proposer.actor_ref.proxy() if name == "proxy" else proposer.proxy()
-        assert getattr(proxy, name)("red").get() == "blue"
-        proxy.label = "first"
-        assert proposer.label == "first"
-    assert not proposer.actor_ref.is_alive()
-    assert kind.start(network, 2, [1]).stop(block=False).get(timeout=SECONDS)
-    assert kind.start(network, 3, [1]).stop()
-    kind.start(network, 4, [1])
-    assert pykka.ActorRegistry.stop_all() == [True, True]
-
-
-def test_a_subclass_keeps_its_special_methods_and_attributes_whatever_their_names(network):
-    class Own(Proposer):
-        def __init__(self, node, network):
-            super().__init__(node, network)
-            self.proxy = "squid"
-            self._stop = threading.Event()
-
-        def __call__(self, value):
-            return self.propose(value, timeout=SECONDS).value
-
-        def __str__(self):
-            return f"proposer {self.name}"
-
-        def stop(self, reason):
-            super().stop()
-            return reason
-
-    Acceptor.start(network, 1, [1])
-    proposer = Own.start(network, 1, [1])
-    assert (proposer("blue"), str(proposer), proposer.proxy) == ("blue", "proposer p1", "squid")
-    assert (proposer.stop("done"), proposer.is_alive()) == ("done", False)
-    Own.start(network, 2, [1])
-    assert pykka.ActorRegistry.stop_all() == [True, True]
 
 
 def test_a_subclass_keeps_the_results_of_its_enter_and_stop(network):

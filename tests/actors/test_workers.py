@@ -209,17 +209,6 @@ def test_a_subscription_reports_a_coroutine_and_a_stopped_receiver(learner, capl
     assert "Coroutine.on_receive is `async def`" in caplog.text
 
 
-def test_a_mixin_keeps_its_own_consume(network):
-    class Mixin:
-        def consume(self):
-            return "own"
-
-    class Mixed(Learner, Mixin):
-        pass
-
-    assert Mixed.start(network, 1, [1]).consume() == "own"
-
-
 def test_no_call_queues_up_behind_a_hung_one(proposer, learner, caplog):
     got, may_end = SimpleQueue(), threading.Event()
     for stream in ("hangs", "healthy"):
