@@ -1,6 +1,7 @@
 """Every entry point warns once of an unknown REDPAXOS_* variable, and never shows its value."""
 
 import asyncio
+import os
 
 import pytest
 
@@ -56,14 +57,14 @@ def test_the_command_line_warns_of_any_name_and_the_library_does_not_repeat_it(r
     for expected in (WARNING, "REDPAXOS_COLOUR\\x1b is ignored", "REDPAXOS_REDIS_PORT is", "[settings] table"):
         assert expected in result.stderr
     assert "hunter2" not in result.output
-    variables.warn_of_unknown_variables()
+    variables.warn_of_unknown_variables(os.environ)
     assert messages_from(caplog, "variables") == []
 
 
 def test_a_program_is_not_warned_of_the_variables_of_commands(monkeypatch, caplog):
     for name in set(command_variables(cli)) - {"VERSION"}:
         monkeypatch.setenv(f"REDPAXOS_{name}", "1")
-    variables.warn_of_unknown_variables()
+    variables.warn_of_unknown_variables(os.environ)
     assert messages_from(caplog, "variables") == []
 
 
