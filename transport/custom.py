@@ -120,11 +120,8 @@ def open_own(given: OwnTransport) -> Transport:
 
 
 def _declared_limit(transport: object) -> int:
-    """Return a valid `max_payload_bytes`, or 0. A transport from before 0.12 may have its own use for that name."""
-    try:
-        limit = getattr(transport, "max_payload_bytes", None)
-    except Exception:
-        return 0
+    """Return a valid `max_payload_bytes`, or 0."""
+    limit = getattr(transport, "max_payload_bytes", None)
     return limit if isinstance(limit, int) and limit >= MIN_LIMIT_BYTES else 0
 
 

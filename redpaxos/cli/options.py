@@ -5,7 +5,6 @@ An option's value comes from the command line, the environment, the configuratio
 
 import functools
 import math
-import os
 from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
@@ -266,19 +265,6 @@ class LogLevel(click.types.StringParamType):
         return "warning" if level == "warn" else level
 
 
-class _OptionalLogLevel(LogLevel):
-    """The log level of a client command, which runs in spite of an invalid variable, as most did in 0.7."""
-
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
-        try:
-            return super().convert(value, param, ctx)
-        except click.BadParameter as error:
-            if value != os.environ.get("REDPAXOS_LOG_LEVEL"):
-                raise
-            click.echo(f"redpaxos: warning: REDPAXOS_LOG_LEVEL is ignored, because {error.message}", err=True)
-            return ""
-
-
 def checked_code_path(path: str, expected: str, example: str) -> str:
     """Return a parameter that has the form MODULE:NAME. The example is in the module `shop`."""
     module, _, attribute = path.partition(":")
@@ -450,8 +436,7 @@ def unused_option(*names: str, reason: str, **attributes: Any) -> Callable[[Comm
 def log_level_option(default: str | None = "info") -> Callable[[Command], Command]:
     """Add --log-level."""
     levels = ", ".join(_LOG_LEVELS)
-    kind = LogLevel() if default else _OptionalLogLevel()
-    return env_option("--log-level", type=kind, default=default, help=f"Lowest level to log: {levels}.")
+    return env_option("--log-level", type=LogLevel(), default=default, help=f"Lowest level to log: {levels}.")
 
 
 def with_client_log(command: Command) -> Command:

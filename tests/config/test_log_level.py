@@ -94,9 +94,9 @@ def test_a_node_logs_from_its_level_up(redis_server, tmp_path, flags, has_info):
     assert (" INFO " in log) == has_info
 
 
-def test_a_client_command_ignores_an_invalid_variable_but_not_an_invalid_option(tmp_path):
+def test_a_client_command_rejects_an_invalid_variable_or_option(tmp_path):
     words = ["kv", "get", "a", "--cluster", "any", "--redis", f"unix://{tmp_path}/absent", "--timeout", "0.1"]
     runner = CliRunner(env={"REDPAXOS_LOG_LEVEL": "trace"})
     result = runner.invoke(cli, words)
-    assert (result.exit_code, "REDPAXOS_LOG_LEVEL is ignored" in result.output) == (4, True), result.output
-    assert runner.invoke(cli, [*words, "--log-level", "loud"]).exit_code == 2
+    assert (result.exit_code, "'trace' is not one of" in result.output) == (2, True), result.output
+    assert CliRunner().invoke(cli, [*words, "--log-level", "loud"]).exit_code == 2

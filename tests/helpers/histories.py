@@ -18,7 +18,7 @@ from typing import Any
 import msgspec
 from msgspec.structs import replace
 
-from redpaxos.client import Client, to_json
+from redpaxos.client import Client
 from redpaxos.decisions import Decision
 from redpaxos.errors import IdUsedError, LockLostError, NotDoneError, RedpaxosError, RejectedError, UndecidedError
 from redpaxos.kv import (
@@ -38,6 +38,7 @@ from redpaxos.kv import (
 from redpaxos.locks import LOCKS, Lock
 from redpaxos.paxos.machines.kv.messages import Add, Append, Changes, KeyValueCommand, KeyValueQuestion, KeyValueResult
 from redpaxos.paxos.values import Entry
+from redpaxos.rpc.arguments import to_json
 from redpaxos.rpc.handles import QueryClient, SessionHandle
 from redpaxos.simulation.linearizability.check import Linearizable, check
 from redpaxos.simulation.linearizability.history import HistoryError, Input, Operation, Output, RecordedOutcome

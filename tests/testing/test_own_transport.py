@@ -285,10 +285,10 @@ class TestThreadAffinity(TransportContract):
         assert threads == {threading.current_thread()}
 
 
-@pytest.mark.parametrize("value", [512, True, -1, "1mb", 2000.0, property(lambda _: 1 / 0)])
-def test_a_transport_may_have_its_own_use_for_the_name_of_the_limit(value):
+@pytest.mark.parametrize("value", [512, True, -1, "1mb", 2000.0])
+def test_an_invalid_limit_of_a_given_transport_does_not_split_payloads(value):
     sent = []
-    bus = type("Older", (Bus,), {"max_payload_bytes": value})([lambda _, payload: sent.append(payload)])
+    bus = type("Limited", (Bus,), {"max_payload_bytes": value})([lambda _, payload: sent.append(payload)])
     completed(bus).publish("redpaxos:{own}:n1", bytes(5000))
     assert sent == [bytes(5000)]
 
