@@ -15,7 +15,7 @@ from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing, proposing
 from redpaxos.paxos.consensus.stale_stores import other_value_error
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
-from redpaxos.paxos.consensus.upgrades import must_await_cluster_id, upgrade_for_next_batch
+from redpaxos.paxos.consensus.upgrades import upgrade_for_next_batch
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, sending_local
 from redpaxos.paxos.messages.local import (
@@ -36,7 +36,7 @@ from redpaxos.paxos.messages.wire import Accept, ProbeReply, Promise
 from redpaxos.paxos.settings import batch_limit
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.values import LogCommand
+from redpaxos.paxos.values import Action, LogCommand
 
 LogProposerMessage = (
     PhaseMessage
@@ -69,7 +69,8 @@ class LogProposer(Proposer):
     ) -> None:
         """`clock` is the log's clock after the last executed slot."""
         super().__init__(group, context, store_reader, ProposalQueue(batch_limit(context.settings)), first_ballots)
-        self._context = context
+        self._releases = context.releases
+        self._cluster_id = context.cluster_id
         self._time = context.time
         self.lost_proposals = LostProposals(context.time)
         # When the running retry timeout began, in milliseconds.
@@ -81,6 +82,8 @@ class LogProposer(Proposer):
         self.clock = clock
         # The log's clock after the last executed slot.
         self._executed_clock = clock
+        # All slots below this one are executed.
+        self._executed_end = self.next_slot
         # This node's own time when the log's clock last advanced; -1 before the first batch of a term.
         self._advanced_at = -1
         # When a slot was last learned, a promise arrived, or a proposal entered an empty window, in milliseconds.
@@ -101,6 +104,7 @@ class LogProposer(Proposer):
                 self.progressed_at = self._time.milliseconds
                 return self._chosen(message)
             case Executed():
+                self._executed_end = message.slot + 1
                 self._executed_clock = message.clock
                 # A leader's clock is ahead of the executed slots, and must not go back.
                 self.clock = max(self.clock, message.clock)
@@ -128,10 +132,15 @@ class LogProposer(Proposer):
         phase = self.phase
         if isinstance(phase, Preparing):
             return self._repropose(phase)
-        if isinstance(phase, Idle) or not (self.queue.actions or phase.lost):
+        if isinstance(phase, Idle):
+            return NOTHING
+        # A log that is behind the cluster version gets its `Upgrade` once all earlier slots are executed (upgrades.py).
+        if self._releases.is_log_behind and 0 < phase.next_slot == self._executed_end and not phase.is_paused:
+            return self._send_proposals(phase, [phase.propose_next(self._batch_of(phase.ballot, ()))])
+        if not (self.queue.actions or phase.lost):
             return NOTHING
         # The first leader of a new cluster proposes nothing until the cluster's id is decided.
-        if must_await_cluster_id(self._context):
+        if self._cluster_id.is_awaited:
             return NOTHING
         # Proposals that the retry timer found unanswered are sent again a few at a time, before new ones.
         resent = phase.accepts(phase.continue_resend(self.next_slot), self.next_slot) if phase.lost else ()
@@ -196,17 +205,18 @@ class LogProposer(Proposer):
         return NOTHING
 
     def _has_free_slot(self, phase: Leading) -> bool:
+        if self._releases.is_log_behind and phase.next_slot > 0:
+            return False
         return not phase.is_paused and phase.next_slot < END_SLOT and phase.has_room(self._settings)
 
     def _next_value(self, ballot: Ballot) -> bytes:
-        """Return the next batch, with the log's clock.
+        return self._batch_of(ballot, self.queue.next_batch())
 
-        An `Upgrade` comes first if the log has not reached the cluster version (upgrades.py).
-        """
-        queued = self.queue.next_batch()
+    def _batch_of(self, ballot: Ballot, queued: tuple[Action, ...]) -> bytes:
+        """Return a batch with the log's clock. An `Upgrade` comes first if the log is behind the cluster version."""
         # Only entries have a time, and commands come first in a batch.
         time = self.majority_clock.time_for_next_batch() if queued and isinstance(queued[0], LogCommand) else 0
-        return encode_batch(ballot, upgrade_for_next_batch(self._context) + queued, self.advance_clock(), time)
+        return encode_batch(ballot, upgrade_for_next_batch(self._releases) + queued, self.advance_clock(), time)
 
     def _send_proposals(self, phase: Leading, proposed: list[Proposed]) -> Effects:
         """Send the proposals to all acceptors. If only one is in flight, the thrifty quorum selects its acceptors."""
@@ -290,5 +300,6 @@ class LogProposer(Proposer):
         self.next_slot = slot + 1
         self.phase.next_slot = slot + 1  # type: ignore[union-attr]  # Only a leader has a fast path.
         self.progressed_at = self._time.milliseconds
+        self._executed_end = slot + 1
         self._executed_clock = clock
         self.clock = max(self.clock, clock)
