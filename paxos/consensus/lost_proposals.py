@@ -82,8 +82,8 @@ class LostProposals:
         inquiry = self._current(phase, slot)
         if inquiry is None or not is_loss_probe(reply) or acceptor in inquiry.replied_at:
             return NOTHING
-        # An earlier probe may have preceded the proposal. Acceptors before release 9 return no time.
-        if 0 < reply.probed_at < inquiry.began_at:
+        # An earlier probe may have preceded the proposal.
+        if reply.probed_at < inquiry.began_at:
             return NOTHING
         inquiry.replied_at[acceptor] = self._time.milliseconds
         if not inquiry.is_overdue or acceptor in self.voters(slot, inquiry.ballot):

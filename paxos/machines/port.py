@@ -4,7 +4,7 @@ A state machine is deterministic: its state and its results depend only on the c
 
 - It reads no clock, draws no random number, and never iterates over a set.
 - If `execute` raises, the exception becomes the command's result, and the command's changes are not rolled back.
-  MemoryError and OSError stop the node instead. Until the upgrade to 0.4 is finalized, every exception stops the node.
+  MemoryError and OSError stop the node instead. In a log from before 0.4, every exception stops the node.
 - Replicas regularly compare digests of their results and machines. A replica that differs from the majority stops.
 
 These rules do not apply to a replicated class, whose replicas only apply the changes that the leader's calls made.

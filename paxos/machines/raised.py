@@ -1,8 +1,7 @@
 """Represents a state machine's exception as the result of the command that raised it.
 
 Replicas compare only the exception's type, because messages contain addresses and other details that differ between
-processes. The exception is sent as a rejection reason, because clients of every release show that reason to their
-callers.
+processes. The exception is sent as a rejection reason, which clients show to their callers.
 """
 
 from msgspec import Struct

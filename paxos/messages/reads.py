@@ -45,9 +45,9 @@ RESTORING = "a backup is being restored into this cluster"
 """The reason why a request has to wait until a restore has finished."""
 
 RESTORE_NOTICE = Answer(0, known=False, body=b"", delay=RESTORING)
-"""Notifies a client that a node has declined one of its requests because of a restore. Since release 9.
+"""Notifies a client that a node has declined one of its requests because of a restore.
 
-No request has the number 0, so older clients ignore the notice.
+No request has the number 0.
 """
 
 

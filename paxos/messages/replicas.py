@@ -9,44 +9,29 @@ class SnapshotSaved(Struct, frozen=True, array_like=True, tag=55, gc=False):
     """The replica announces to every node that a snapshot of the state before `saved_slot` is on its disk.
 
     Enough disks hold the slots below `truncated_end`, so an acceptor may delete its votes for them.
-
-    The other fields were added in release 8, and older nodes ignore them. Those nodes made no distinction between disk
-    and memory, so their own reports prove nothing about disks.
     """
 
     saved_slot: Slot
     truncated_end: Slot
-    # The slot below which the sender has truncated its own log; None from an older node.
-    own_truncated_end: Slot | None = None
+    # The slot below which the sender has truncated its own log.
+    log_start: Slot
     # The slot of the sender's snapshot if its store is in memory. `saved_slot` is then 0.
     memory_slot: Slot | None = None
 
     @property
-    def states_its_medium(self) -> bool:
-        """Whether the sender distinguishes disks from memory."""
-        return self.own_truncated_end is not None
-
-    @property
     def is_in_memory(self) -> bool:
-        """Whether the sender is known to keep its store in memory."""
+        """Whether the sender keeps its store in memory."""
         return self.memory_slot is not None
-
-    @property
-    def log_start(self) -> int:
-        """The slot below which the sender has truncated its own log."""
-        return self.truncated_end if self.own_truncated_end is None else self.own_truncated_end
 
     def deletable_end(self, *, is_in_memory: bool) -> int:
         """Return the slot below which an acceptor on disk, or one in memory, may delete its votes."""
-        if is_in_memory:
-            return self.log_start
-        return self.truncated_end if self.states_its_medium else 0
+        return self.log_start if is_in_memory else self.truncated_end
 
 
 class NoReplica(Struct, frozen=True, array_like=True, tag=120, gc=False):
-    """An acceptor's reply to `SnapshotSaved` if its node has no replica, and so no snapshot. Since release 7."""
+    """An acceptor's reply to `SnapshotSaved` if its node has no replica, and so no snapshot."""
 
-    # Whether the acceptor's store is in memory. Since release 8; older nodes ignore it.
+    # Whether the acceptor's store is in memory.
     is_in_memory: bool = False
 
 
@@ -92,10 +77,7 @@ class StateDigest(Struct, frozen=True, array_like=True, tag=47, gc=False):
 
 
 class AskCheck(Struct, frozen=True, array_like=True, tag=90, gc=False):
-    """The replica asks the leader to compare the replicas, because a command raised an exception in this slot.
-
-    Added in release 4.
-    """
+    """The replica asks the leader to compare the replicas, because a command raised an exception in this slot."""
 
     slot: Slot
 

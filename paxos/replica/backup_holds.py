@@ -17,7 +17,7 @@ from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Entry
 
-# The bounds outlast the pause, because a client before release 10 cannot notice by itself that it was overtaken.
+# The bounds outlast the pause, so that a client that returns late learns whether the purge has overtaken it.
 _REMEMBERED_COUNT = 256
 
 

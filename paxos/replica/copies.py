@@ -1,8 +1,7 @@
 """Counts the copies of the log that other replicas report, so that truncation.py deletes only what enough disks hold.
 
 A *copy* of a slot is a replica whose snapshot covers that slot. Its log then has all earlier entries too. A replica in
-memory is no copy, because it ends with its process. Neither is a non-member that is older than release 8, because it
-does not say where its snapshot is.
+memory is no copy, because it ends with its process.
 
 A non-member can leave permanently at any time. So its snapshot counts only for a short time after each report, if at
 all. A new non-member may be the replacement of one that has just left, so their disks count together only if the older
@@ -78,11 +77,7 @@ class Copies:
 
     def end_on_disks(self, own_slot: int, needed_count: int) -> int:
         """Return the slot below which this many disks hold the log. This node has a snapshot of `own_slot`."""
-        others = [
-            report.saved_slot
-            for node, report in self._counted_reports(needed_count).items()
-            if node in self._members or report.states_its_medium
-        ]
+        others = [report.saved_slot for report in self._counted_reports(needed_count).values()]
         return _reached_by(needed_count, others if self._is_in_memory else [own_slot, *others])
 
     def end_anywhere(self, own_slot: int, needed_count: int) -> int:

@@ -1,4 +1,4 @@
-"""Reduce each truncated slot to the commands that became entries, as a step of the purge (purge.py). Since release 9.
+"""Reduce each truncated slot to the commands that became entries, as a step of the purge (purge.py).
 
 A slot with entries outlasts truncation, but its other contents are then useless: refused and duplicate commands changed
 nothing, and snapshots contain the effects of its operations. A *reduced* slot lacks those contents. It keeps its

@@ -19,7 +19,7 @@ from redpaxos.paxos.values import LogCommand
 
 
 def note_leader_limit(context: NodeContext, value_bytes: int) -> None:
-    """Record a leader's limit. A leader before release 12 states none, which is 0."""
+    """Record a leader's limit. An acceptor that knows of none reports 0."""
     if value_bytes:
         context.leader_limits[value_bytes] = context.time.milliseconds + context.recent_leader_milliseconds
 

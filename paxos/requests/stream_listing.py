@@ -1,9 +1,8 @@
 """Lists the log's streams, one page at a time, without keeping any state for a listing.
 
-A listing goes through the store's index of names, in their order. If the store has no complete index, or the client or
-the node is older than release 11, the listing scans the notes of the log instead, from the beginning. Names and
-revisions are the same on every node, so any replica can continue a listing. A page is made linearizable in the same way
-as a lookup (id_lookups.py).
+A listing goes through the store's index of names, in their order. If the store has no complete index, the listing scans
+the notes of the log instead, from the beginning. Names and revisions are the same on every node, so any replica can
+continue a listing. A page is made linearizable in the same way as a lookup (id_lookups.py).
 
 A scan reports every stream that existed at the start at least once, and the client drops the duplicates:
 

@@ -30,13 +30,10 @@ _PLACEHOLDER = Tick(0)
 _REDUCED_SHARE = 7 / 8
 
 
-def without_values(
-    learned: Learned, first_revision: int, store_reader: StoreReader, *, keeps_all_digests: bool = False
-) -> bytes:
+def without_values(learned: Learned, first_revision: int, store_reader: StoreReader) -> bytes:
     """Return a copy of a slot's value without the values of its trimmed entries and unsuccessful commands.
 
-    Entries below `first_revision` are trimmed. Digests are kept where deduplication needs them. With
-    `keeps_all_digests` they are kept for every value, as older releases expect.
+    Entries below `first_revision` are trimmed. Digests are kept where deduplication needs them.
 
     Conditions are kept, so a replica that executes the result assigns the same revisions. The slot's Trim is replaced
     by one that hides the trimmed entries from readers. This never drops a Trim that the leader proposed, because such a
@@ -55,7 +52,7 @@ def without_values(
         trimmed = values[:trimmed_count]
         kept = values[trimmed_count:]
         is_deduplicated = bool(command.id and revision)
-        if keeps_all_digests or (is_deduplicated and kept):
+        if is_deduplicated and kept:
             return (*map(trimmed_value, trimmed), *kept)
         return trimmed_values(values) if is_deduplicated else (DROPPED,) * len(trimmed) + kept
 

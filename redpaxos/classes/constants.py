@@ -8,7 +8,7 @@ from redpaxos.classes.literals import is_literal
 from redpaxos.classes.lookups import Lookups
 from redpaxos.classes.values import is_mutable, parts_of
 
-# `Annotated[str, "stored"]` needs no import from this package, and earlier releases accept it.
+# `Annotated[str, "stored"]` needs no import from this package.
 _STORED = "stored"
 
 

@@ -36,8 +36,8 @@ def copy_of(raised: Raised, details: Details | None, error: RedpaxosError, repli
 
     The result is an instance of both the exception's class and the class of `error`.
 
-    Return just `error` if this process has none of the exception's classes. `details` is None if the node runs release
-    4, which does not send them.
+    Return just `error` if this process has none of the exception's classes. `details` is None if the replicas ran
+    the call on an old state (stored.py).
     """
     # Every copy inherits the error's attributes, so these two are always present.
     vars(error).update(type_name=raised.type_name, text=raised.text)

@@ -2,7 +2,7 @@
 
 This machine never runs the code of the class. The leader's runner does that (redpaxos/classes/runner.py).
 
-Until the upgrade to release 5 is finalized, the log carries calls, and every replica executes them
+A log from before release 5 carries calls, and every replica executes them
 (redpaxos/classes/replicated.py). The resulting state is the *old state*. The leader replaces that state with the
 *conversion*: a change that carries all fields. If an old state cannot be converted, the replicas keep it, and execute
 calls on it as before.

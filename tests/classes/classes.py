@@ -5,12 +5,13 @@ from msgspec.msgpack import decode
 from redpaxos.classes.replicated import Answer, methods_of
 from redpaxos.classes.runner import Runner
 from redpaxos.classes.wrapping import as_machine
+from redpaxos.paxos.storage.formats import RELEASE
 
 
 def stored(kind, parts=()):
-    """Return the machine of a class after finalization, restored from these parts."""
+    """Return the machine of a class, restored from these parts."""
     machine = as_machine("mine", kind())
-    machine.turn_to(5)
+    machine.turn_to(RELEASE)
     machine.restore(parts)
     return machine
 

@@ -526,4 +526,4 @@ def decode_command(body: bytes) -> KeyValueCommand | None:
 
 
 NO_KEYS = encode(Range("", limit=0))
-"""The cheapest query, for a read that is needed only for its quorum confirmation. Every release supports it."""
+"""The cheapest query, for a read that is needed only for its quorum confirmation."""

@@ -9,6 +9,7 @@ from redpaxos.paxos.membership.peers import EnvelopeRejectedError
 from redpaxos.paxos.messages.codec import Envelope, GroupMessage
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import Accepted
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.helpers.node_context import FIRST, MEMBERS
 
 FOUNDERS = first_members(MEMBERS)
@@ -22,7 +23,9 @@ def check(peers, source, *messages, **fields):
     envelope = Envelope(
         "demo", source, "acceptor", f"store-of-{source}", (2 << 32) + 7, 1, group_messages, FOUNDERS.quorum.fingerprint
     )
-    return peers.check_envelope(f"demo:a1:from:{source}", replace(envelope, **fields))
+    return peers.check_envelope(
+        f"demo:a1:from:{source}", replace(envelope, **{"release": RELEASE, "offer": RELEASE} | fields)
+    )
 
 
 def answer(peers, source, *messages, **fields):

@@ -7,8 +7,8 @@ from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.messages.local import Expired, JsonCommands, Propose, StartCampaign
 from redpaxos.paxos.messages.wire import Accept, Accepted, Outcome, Promise, SubmitAppend
 from redpaxos.paxos.published.parsing import parse_request
-from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.replica.purge import PURGE
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Upgrade
 from tests.helpers.node_context import FIRST, end_cycle, started
 from tests.paxos.requests.retention_node import Node
@@ -32,16 +32,14 @@ class Announcing(Node):
 
 
 class Leader(Announcing):
-    """The leader of a cluster whose release supports appends."""
+    """The leader of a new cluster. Slot 0 has only the log's first `Upgrade`."""
 
     def __init__(self, **settings):
         super().__init__(**settings)
         self.receive(StartCampaign(ZERO))
         for acceptor in ("a1", "a2"):
             self.receive(Promise(FIRST, 0, END_SLOT, ()), acceptor)
-        self.receive(Propose((Upgrade(APPEND_RELEASE),)))
-        self.context.releases.cluster = APPEND_RELEASE
-        self.context.releases.executed = APPEND_RELEASE
+        self.receive(Propose((Upgrade(RELEASE),)))
 
     def publish(self, *requests):
         """Publish requests in one cycle, and return the responses on their reply channels."""

@@ -18,6 +18,7 @@ from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import QueryHandler
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Batch, OpenSession, Operations, Upgrade
 from tests.helpers.node_context import FIRST, context, empty_store
 
@@ -55,7 +56,7 @@ def number_in(body):
 class Node:
     """The handlers of one node. The test controls when a job runs and what the log contains."""
 
-    def __init__(self, kind=Sum, *, release=5, settings=None, may_transfer=False):
+    def __init__(self, kind=Sum, *, release=RELEASE, settings=None, may_transfer=False):
         self.context = context(settings=settings or Settings())
         self.executor = Executor({"sum": as_machine("sum", kind()), "kv": KeyValue()})
         self.classes = ClassHandler(self.context, self.executor, may_transfer=may_transfer)

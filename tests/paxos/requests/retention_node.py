@@ -7,7 +7,7 @@ from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import HEARTBEAT, Begin, Expired, Propose, StartCampaign
-from redpaxos.paxos.messages.log import LogStart, TrimLog
+from redpaxos.paxos.messages.log import LogStart
 from redpaxos.paxos.messages.wire import (
     Accept,
     Accepted,
@@ -25,6 +25,7 @@ from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings, shared_values
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Command, Upgrade
 from tests.helpers.node_context import FIRST, context, empty_store, end_cycle, started
 
@@ -36,9 +37,8 @@ def command(name):
 
 
 def report(settings, kind="proposer", actors=("acceptor", "proposer"), **more):
-    """Return an actor's report. Without settings, it is that of a node before release 8."""
-    shared = {"settings": shared_values(settings)} if settings else {}
-    return Report(json.dumps({"kind": kind, "actors": actors, **shared, **more}).encode())
+    """Return an actor's report."""
+    return Report(json.dumps({"kind": kind, "actors": actors, "settings": shared_values(settings), **more}).encode())
 
 
 class Node:
@@ -97,8 +97,7 @@ def leading(*batches, **settings):
     node.receive(StartCampaign(ZERO))
     for acceptor in ("a1", "a2"):
         node.receive(Promise(FIRST, 0, END_SLOT, ()), acceptor)
-    assert node.receive(TrimLog(7, 1, False), "c") == [], "a cluster of release 1 does not trim"
-    node.receive(Propose((Upgrade(2),)))
+    node.receive(Propose((Upgrade(RELEASE),)))
     for names in batches:
         node.receive(Propose(tuple(map(command, names))))
     return node

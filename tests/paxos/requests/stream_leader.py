@@ -2,9 +2,8 @@
 
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Propose
-from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.slots.reading import entries_from
-from redpaxos.paxos.values import Append, Part, Upgrade
+from redpaxos.paxos.values import Append, Part
 from tests.helpers.node_context import end_cycle
 from tests.paxos.requests.append_leader import Leader
 
@@ -12,13 +11,10 @@ NOON = 1_800_000_000_000
 
 
 class StreamLeader(Leader):
-    """The leader of a cluster whose release supports streams. Its wall clock stands at noon."""
+    """A leader whose wall clock stands at noon."""
 
     def __init__(self, **settings):
         super().__init__(**settings)
-        self.receive(Propose((Upgrade(STREAM_RELEASE),)))
-        self.context.releases.cluster = STREAM_RELEASE
-        self.context.releases.executed = STREAM_RELEASE
         self.context.time.unix_milliseconds = NOON
 
     def write(self, *actions):

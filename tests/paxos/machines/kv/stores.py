@@ -15,14 +15,21 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Waiter
-from redpaxos.paxos.releases import CLAIM_RELEASE
+from redpaxos.paxos.storage.formats import RELEASE
+
+
+def new_store(*history_limits, release=RELEASE, **named_limits):
+    """Return the key-value store of a log that has reached this release."""
+    store = KeyValue(*history_limits, **named_limits)
+    store.turn_to(release)
+    return store
 
 
 class Store:
     """A store that takes and returns structs instead of bytes."""
 
-    def __init__(self, history_count: int = 100, history_bytes: int = 10_000_000) -> None:
-        self.machine = KeyValue(history_count, history_bytes)
+    def __init__(self, history_count: int = 100, history_bytes: int = 10_000_000, release: int = RELEASE) -> None:
+        self.machine = new_store(history_count, history_bytes, release=release)
 
     def do(self, command: KeyValueCommand) -> KeyValueResult:
         return decode_result(self.machine.execute(encode(command)))
@@ -45,11 +52,10 @@ def filled(*keys: str) -> Store:
 
 
 class UpgradedStore(Store):
-    """A store of release 4 with these keys, in session 1."""
+    """A store with these keys, in session 1."""
 
     def __init__(self, *keys, history_count=100):
         super().__init__(history_count)
-        self.machine.turn_to(CLAIM_RELEASE)
         self.machine.enter_session(1)
         self.registry = self.machine.watched()
         self.put(*keys)
@@ -73,6 +79,7 @@ class WatchedStore(KeyValue):
 
     def __init__(self, history_count: int = 100) -> None:
         super().__init__(history_count)
+        self.turn_to(RELEASE)
         self.registry = self.watched()
 
     def put(self, *keys: str) -> None:
