@@ -16,8 +16,7 @@ from redpaxos.kv import Append, Condition, Get, Put, Range, Subject, appended_ke
 from redpaxos.once import WorkerDiedError, current_token, once
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.conditions import holds
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, decode_result, encode
-from redpaxos.paxos.releases import TTL_RELEASE
+from redpaxos.paxos.machines.kv.messages import AMOUNT_LIMIT, KEY_VALUE, decode_result, encode
 from redpaxos.recipes import EmptyError
 from redpaxos.simulation.scenarios.plan import shortest_second_of
 
@@ -230,7 +229,7 @@ class Queue(Recipe):
         with suppress(EmptyError), queue.get(timeout=self.ttl * self.chance.choice((0, 0.3))) as item:
             self.work(user, item, f"item-{item.id}")
             if self.chance.random() < 0.2:
-                item.release(delay=self.chance.choice((0, 0.1)) if user.client.kv.release >= TTL_RELEASE else 0)
+                item.release(delay=self.chance.choice((0, 0.1)))
             else:
                 item.done([Append("done/", item.value)])
         return self._put.issubset(self._done)
@@ -265,6 +264,11 @@ class Ids(Recipe):
         return True
 
 
+def count_additions(total):
+    """Return how many additions of 1 or AMOUNT_LIMIT give this total."""
+    return sum(divmod(total, AMOUNT_LIMIT))
+
+
 class AddingCounter(Ids):
     """The counter has all additions that were done, and none that was not done."""
 
@@ -273,13 +277,14 @@ class AddingCounter(Ids):
     def draw(self, client):
         self._possible_count += 1
         try:
-            return client.counter("it").add()
+            # The store cannot add the larger amount, so the client compares and swaps.
+            return count_additions(client.counter("it").add(self.chance.choice((1, AMOUNT_LIMIT))))
         except NotDoneError:
             self._possible_count -= 1
             raise
 
     def check(self):
-        value = sum(int(item.value) for item in self.read(Range("counter/it/")))
+        value = count_additions(sum(int(item.value) for item in self.read(Range("counter/it/"))))
         self.require(
             len(self.given) <= value <= self._possible_count,
             "sum",

@@ -147,7 +147,7 @@ MUTANTS = (
         "swap.succeeded",
         "True",
         "no addition is lost",
-        BEFORE_FINALIZATION + "[counter]",
+        TEST + "[counter]",
         BROKEN,
     ),
     Mutant(
