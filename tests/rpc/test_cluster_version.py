@@ -12,7 +12,7 @@ from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Append, Command, Part
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.sessions.backlog import PendingOperation
-from tests.rpc.rig import MEMBERS, Rig
+from tests.rpc.rig import MEMBERS, SEARCH, Rig
 from tests.rpc.samples import DECREE
 
 TIMEOUT = 10.0
@@ -65,6 +65,18 @@ def test_a_call_on_an_outdated_cluster_is_not_done_and_says_what_to_upgrade(call
     with pytest.raises(NotDoneError, match=advice):
         task.take()
     assert {type(message) for _, message in rig.sent()} == {FindLeader}
+
+
+def test_a_request_for_one_node_asks_for_the_version_if_no_node_has_ever_responded():
+    rig = cluster_of(9)
+    task = rig.start(rig.engine.reads.ask(KEY_VALUE, b"", "stale", "n1", TIMEOUT))
+    rig.wait(1)
+    assert SEARCH in rig.sent()
+    rig.names("n1", "n1")
+    rig.wait(TIMEOUT)
+    assert SEARCH not in rig.sent()
+    with pytest.raises(NotDoneError, match=r"the cluster version is 0\.9"):
+        task.take()
 
 
 def test_an_outdated_cluster_still_reports_its_status():

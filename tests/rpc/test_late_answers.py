@@ -78,6 +78,7 @@ def test_a_watch_uses_changes_that_arrive_during_the_next_search():
 
 def test_a_repeated_request_adapts_to_late_answers():
     rig, copies = Rig(), []
+    rig.names("n1", "n1")
     for number in range(3):
         rig.start(rig.engine.connection.ask("n1", ReadLog(number, 1), rig.now + 60, repeat_seconds=1))
         rig.wait(2.5)
