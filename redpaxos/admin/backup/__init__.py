@@ -5,7 +5,6 @@ log          which entries a backup lists, and the commands that rebuild a log f
 chain        reads an incremental backup and its earlier files as one backup
 mounts       creates and syncs files on network shares and mounted object stores, which lack some file operations
 scratch      a temporary directory for unfinished files, which is cleaned up even after a crash
-pages        reads a replica's log, ahead of the backup's moment if the node is too old to hold the log
 state        reads the records of a backup from one replica
 saving       writes a replica's state as a backup, decides which files it may overwrite, and reports omissions
 source       `redpaxos backup`: the state of a running cluster, or of its surviving nodes if there is no quorum

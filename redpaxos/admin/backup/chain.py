@@ -103,9 +103,7 @@ class BackupChain:
             successor = part.backup.header
         self._earlier.reverse()
         self._streams = sorted(streams.values(), key=attrgetter("revision"))
-        self.has_batches = last.has_batches or any(part.backup.has_batches for part in self._earlier)
         self.has_erased = last.has_erased or any(part.backup.has_erased for part in self._earlier)
-        self.has_headers = last.has_headers or any(part.backup.has_headers for part in self._earlier)
         entry_count = last.header.log_revision + 1 - last.summary.first_revision
         self.summary = replace(last.summary, entries=entry_count, streams=len(streams))
 

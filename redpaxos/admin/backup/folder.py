@@ -1,8 +1,7 @@
 """Name and list the files in a directory of `redpaxos backup --keep`.
 
-Increments have a suffix of their own, so that releases before 10 neither count nor delete them. The times in the names
-are for people, alerts and `--keep-daily`. Backups are ordered by their slots, because a clock may step. Times only
-break ties, and a time in the future loses.
+Increments have a suffix of their own. The times in the names are for people, alerts and `--keep-daily`. Backups are
+ordered by their slots, because a clock may step. Times only break ties, and a time in the future loses.
 """
 
 import os

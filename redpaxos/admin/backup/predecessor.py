@@ -52,10 +52,6 @@ def require_usable(predecessor: Predecessor, state: State) -> None:
     former = predecessor.header
     moment = state.moment
     name = predecessor.paths[0].name
-    # The log of an unused cluster has yet to record its version.
-    is_unused = bool(state.cluster_id) and moment.end_revision == 1
-    if moment.release < STREAM_RELEASE and not is_unused:
-        raise NoPredecessorError(f"the cluster version is below 0.{STREAM_RELEASE}")
     if former.cluster_id != state.cluster_id:
         raise NoPredecessorError(f"{name} has another cluster ID")
     if former.release < STREAM_RELEASE:

@@ -11,8 +11,6 @@ import msgspec
 from redpaxos.admin.backup.file import (
     ERASED_FORMAT,
     ERASED_TEXT,
-    MACHINES_FORMAT,
-    PLAIN_FORMAT,
     SPARSE_FORMAT,
     BackupFile,
     EntryRecord,
@@ -63,11 +61,8 @@ def save(
     streams = state.streams(progress)
     images = state.images()
     has_erased = moment.last_erased_revision >= moment.first_revision
-    sparse_format = ERASED_FORMAT if has_erased else SPARSE_FORMAT
-    is_sparse = bool(streams or predecessor or has_erased) or state.has_many_needless_entries()
-    dense_format = MACHINES_FORMAT if images else PLAIN_FORMAT
     header = Header(
-        format=sparse_format if is_sparse else dense_format,
+        format=ERASED_FORMAT if has_erased else SPARSE_FORMAT,
         release=RELEASE,
         cluster=cluster,
         node=state.node,
@@ -95,8 +90,8 @@ def save(
             f"{', '.join(header.machines_left_out)}. {_why_left_out(state)}; "
             "or save the rest with --allow-missing-machines"
         )
-    entries = state.sparse_entries() if is_sparse else state.entries()
-    if header.format <= SPARSE_FORMAT:
+    entries = state.sparse_entries()
+    if header.format == SPARSE_FORMAT:
         entries = _unerased(entries)
     records: Iterator[Record] = chain(
         [header],
@@ -130,7 +125,7 @@ def _unerased(entries: Iterator[EntryRecord]) -> Iterator[EntryRecord]:
 def _why_left_out(state: State) -> str:
     """Explain why a state machine's image is missing, and how to fix that."""
     if not state.cluster_id:
-        return "Backups have them once the cluster runs 0.4 or later: upgrade its nodes"
+        return "Backups have them once the cluster has an ID: start all its nodes on this version first"
     if state.stopped_nodes:
         return "Name each with --machines, with a class that can restore its own snapshot"
     return f"Node {state.node} cannot restore them from their snapshots: fix their classes"
@@ -231,7 +226,7 @@ def omission_warnings(header: Header, summary: Summary) -> Iterator[str]:
     if header.votes_left_out:
         yield (
             f"the votes of {', '.join(header.votes_left_out)} are not in the backup, and may hold acknowledged writes. "
-            "That needs nodes of 0.7 or later that answer, and state machines that can restore their snapshots. "
+            "That needs nodes that answer, and state machines that can restore their snapshots. "
             "To save these writes, stop the nodes and back up their directories with --data-dir"
         )
     if header.unconfirmed_slot_count:

@@ -8,12 +8,11 @@ import heapq
 import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Iterator
-from functools import partial
 from itertools import groupby
 from operator import attrgetter
 
 import msgspec
-from msgspec.structs import astuple
+from msgspec.structs import astuple, replace
 
 from redpaxos.admin.backup.file import (
     DecreeRecord,
@@ -23,22 +22,15 @@ from redpaxos.admin.backup.file import (
     StreamRecord,
     Summary,
 )
-from redpaxos.admin.backup.log import PLACEHOLDER, by_command, remains_of
-from redpaxos.admin.backup.pages import log_pages
+from redpaxos.admin.backup.log import by_command, remains_of
 from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.errors import NotDoneError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.kv.hidden import hidden_at
 from redpaxos.paxos.machines.loading import Image
-from redpaxos.paxos.messages.backups import OVERTAKEN, BackupPage, Moment, ReadBackup, Section
+from redpaxos.paxos.messages.backups import OVERTAKEN, BackupPage, ReadBackup, Section
 from redpaxos.paxos.notes import decode_notes
-from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
-
-# A backup without streams stays readable for older releases, unless that takes more lines than this.
-_NEEDLESS_ENTRY_COUNT = 1000
-# How many pages of the trimmed entries are searched for such lines.
-_SAMPLE_COUNT = 32
 
 
 class State(ABC):
@@ -64,7 +56,9 @@ class State(ABC):
         # is random, so that concurrent backups do not collide.
         self._backup_number = secrets.randbits(60)
         self._has_votes = not has_quorum and self._execute_votes()
-        self.moment = self._take_moment()
+        moment = self._read(Section.MOMENT, 0).moment
+        assert moment is not None
+        self.moment = moment
         self.summary = Summary(
             first_revision=self.moment.first_revision, first_id_revision=self.moment.first_id_revision
         )
@@ -110,46 +104,24 @@ class State(ABC):
             yield from (StreamRecord(run.stream, run.last_version, run.revision + run.count - 1) for run in runs)
             slot = page.position
 
-    def has_many_needless_entries(self) -> bool:
-        """Return whether a sparse backup would be much shorter, and the cluster can no longer be downgraded.
-
-        A long range of trimmed entries is only sampled, because the answer affects nothing but the size of the file.
-        """
-        if self.moment.release < STREAM_RELEASE:
-            return False
-        count = 0
-        revision = 0
-        for remaining_count in range(_SAMPLE_COUNT, 0, -1):
-            page = self._read(Section.LOG_SAMPLE, revision)
-            end = min(page.first_revision, self.moment.end_revision)
-            begin = max(revision, page.first_id_revision)
-            page_end = min(page.position + len(page.entries), end)
-            count += max(0, page_end - begin) - sum(1 for entry in page.entries if entry.id and entry.revision < end)
-            revision = max(page_end, begin + (end - begin) // remaining_count)
-            if count > _NEEDLESS_ENTRY_COUNT or revision >= end:
-                break
-        return count > _NEEDLESS_ENTRY_COUNT
-
-    def entries(self, *, lists_removed: bool = True, follows_trims: bool = False) -> Iterator[EntryRecord]:
+    def entries(self, *, follows_trims: bool = False) -> Iterator[EntryRecord]:
         """Yield the entries of the moment, from the first id on. Raises NotDoneError if a trim has deleted any since.
 
-        Without `lists_removed`, trimmed entries of which the replica has kept nothing may be omitted. With
-        `follows_trims`, a later trim is no error, and the summary records it.
+        Trimmed entries of which the replica has kept nothing are omitted. With `follows_trims`, a later trim is no
+        error, and the summary records it.
         """
         summary = self.summary
         end = self.moment.end_revision
         revision = max(summary.first_id_revision, self._first_new_revision)
         for page in self._log_pages(revision):
-            # A node that is old or has restarted reports later trims. Those matter only between `revision` and `end`.
+            # A node that has restarted reports later trims. Those matter only between `revision` and `end`.
             if min(page.first_revision, end) > max(summary.first_revision, revision):
                 if not follows_trims:
-                    raise NotDoneError(f"{OVERTAKEN}, as node {self.node} has restarted or predates 0.10: try again")
+                    raise NotDoneError(f"{OVERTAKEN}, as node {self.node} has restarted: try again")
                 summary.first_revision = min(page.first_revision, end)
             if min(page.first_id_revision, end) > revision:
                 revision = min(page.first_id_revision, end)
                 summary.first_id_revision = revision
-            if lists_removed:
-                yield from (EntryRecord(number, "", PLACEHOLDER) for number in range(revision, min(page.position, end)))
             yield from (
                 EntryRecord(
                     entry.revision, entry.id, entry.value.decode(), entry.count, entry.time, entry.stream, entry.version
@@ -176,7 +148,7 @@ class State(ABC):
 
     def sparse_entries(self) -> Iterator[EntryRecord]:
         """Like entries(), but yield only what remains of the trimmed entries."""
-        for entries in by_command(self.entries(lists_removed=False)):
+        for entries in by_command(self.entries()):
             yield from remains_of(entries, self.summary.first_revision)
 
     def decrees(self) -> Iterator[DecreeRecord]:
@@ -190,26 +162,25 @@ class State(ABC):
                 self.summary.unconfirmed_decrees += 1
             yield decree
 
-    def _take_moment(self) -> Moment:
-        moment = self._read(Section.MOMENT, 0).moment
-        assert moment is not None
-        return moment
-
     def _log_pages(self, revision: int) -> Iterator[BackupPage]:
-        """Yield pages that cover the moment's log from this revision on."""
-        return log_pages(self.node, partial(self._read, Section.LOG), revision, self.moment.end_revision)
+        """Yield the pages of the moment's log from this revision on. A page's `position` is its first revision."""
+        end = self.moment.end_revision
+        while revision < end:
+            page = self._read(Section.LOG, revision)
+            revision = max(revision, page.first_id_revision, page.position)
+            begins_there = bool(page.entries) and page.entries[0].revision == revision
+            if revision < end and not begins_there:
+                raise NotDoneError(f"node {self.node} does not have revision {revision} of the log: try again")
+            yield replace(page, position=revision)
+            revision += len(page.entries)
 
     def _read(self, section: Section, position: int) -> BackupPage:
-        page = self._page_for(ReadBackup(0, self._backup_number, section, position, self._has_votes, RELEASE))
+        page = self._ask(ReadBackup(0, self._backup_number, section, position, self._has_votes, RELEASE))
+        if page.problem:
+            raise NotDoneError(f"node {self.node} cannot continue, because {page.problem}: try again")
         # Learned slots are not synced, so a node that has restarted since the moment may have lost some.
         if page.entries and page.erased_count < self.moment.erased_count:
             raise NotDoneError(f"node {self.node} has restarted, and lacks an erasure: try again")
-        return page
-
-    def _page_for(self, request: ReadBackup) -> BackupPage:
-        page = self._ask(request)
-        if page.problem:
-            raise NotDoneError(f"node {self.node} cannot continue, because {page.problem}: try again")
         return page
 
     def _execute_votes(self) -> bool:

@@ -9,9 +9,8 @@ from redpaxos import OutcomeUnknownError
 from redpaxos.admin.backup import restore
 from redpaxos.admin.backup.file import BackupFile, EntryRecord
 from redpaxos.admin.backup.source import ask
-from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT
-from tests.helpers.cluster import Cluster, eventually
+from tests.helpers.cluster import Cluster
 from tests.helpers.member_changes import run
 from tests.helpers.reply_channel import answer_to
 
@@ -35,7 +34,6 @@ def start(cluster, client, **settings):
     cluster.configure(value_bytes=VALUE_BYTES, **settings)
     cluster.start()
     cluster.leader(client)
-    eventually(lambda: min(report["cluster_release"] for report in client.status()) >= APPEND_RELEASE)
 
 
 def entries_in(path):

@@ -11,10 +11,10 @@ from tests.helpers.retention import backup_of, opened, running
 pytestmark = [pytest.mark.slow, pytest.mark.server, pytest.mark.processes]
 
 
-def test_a_write_during_a_restore_exits_with_3_and_a_read_does_not_report_a_missing_key(redis_server, tmp_path):
+def test_a_write_during_a_restore_is_not_done_and_a_read_does_not_report_a_missing_key(redis_server, tmp_path):
     with running(redis_server, tmp_path / "restoring") as (cluster, client):
         client.kv.call(Restore("backup", 0), 30)
-        assert run(cluster, "kv put colour red --timeout 3")[0] == 3
+        assert run(cluster, "kv put colour red --timeout 3")[0] == 4
         assert run(cluster, "kv get colour --timeout 1")[0] == 4
         client.kv.call(Restore("backup", 1, is_last=True), 30)
         assert client.kv.get("colour") is None

@@ -5,7 +5,7 @@ import io
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.admin.backup.file import PLAIN_FORMAT, SPARSE_FORMAT, BackupFile, EntryRecord, write_records
+from redpaxos.admin.backup.file import SPARSE_FORMAT, BackupFile, EntryRecord, write_records
 from redpaxos.admin.backup.restore import restore_backup
 from tests.helpers.member_changes import run
 from tests.helpers.reply_channel import answer_to
@@ -54,20 +54,6 @@ def test_only_the_ids_of_trimmed_entries_take_space_and_they_still_stop_retries(
                 answer = answer_to(cluster, **request)
                 assert (answer["revision"], answer["repeated"]) == (revision, True)
         assert client.propose("next", timeout=20).revision == revisions[-1] + 500
-
-
-@pytest.mark.parametrize(("release", "count"), [(7, 3), (8, 1)], ids=["not finalized", "few trimmed entries"])
-def test_a_backup_keeps_the_older_format_if_that_is_needed_or_cheap(redis_server, tmp_path, release, count):
-    with running(redis_server, tmp_path / f"dense-{release}", highest_release=release, **PURGING) as (cluster, client):
-        client.propose(1, timeout=20)
-        for _ in range(count):
-            answer_to(cluster, values=[0] * 900)
-        last = client.propose(2, timeout=20).revision
-        client.trim(last, timeout=20)
-        await_removal(client, 2)
-        backup = backup_of(client)
-    assert backup.header.format == PLAIN_FORMAT
-    assert [entry.revision for entry in backup.records(EntryRecord)] == list(range(1, last + 1))
 
 
 def test_time_does_not_decrease_after_a_restore_of_a_log_without_entries(redis_server, tmp_path):

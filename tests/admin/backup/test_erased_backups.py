@@ -1,4 +1,4 @@
-"""No backup that follows an erasure has the value, and older programs fail loudly."""
+"""No backup that follows an erasure has the value."""
 
 import subprocess
 
