@@ -1,7 +1,7 @@
 """Make the cluster stop expecting a proposer or learner whose disk is gone, for `redpaxos actor retire`.
 
 The first step of a wipe removes names from the stores' lists (paxos/membership/non_members.py). This takes only that
-step, so it changes no other data, and works with every release that keeps those lists.
+step, so it changes no other data.
 """
 
 import time

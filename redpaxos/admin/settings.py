@@ -1,4 +1,4 @@
-"""Compare the settings that should be equal on all nodes. A node before release 8 does not report them."""
+"""Compare the settings that should be equal on all nodes."""
 
 from collections.abc import Iterable
 

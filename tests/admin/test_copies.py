@@ -9,8 +9,8 @@ from tests.helpers.reports import MEMBERS, answer
 
 def cluster(*, deleted_slots=0, acceptors=None, proposer=None, learner=None):
     """Return the health of three acceptors, a leader and a learner. The dictionaries override their reports."""
-    votes = {"release": 8, "deleted_slots": deleted_slots, "relies_on_replicas": bool(deleted_slots)}
-    replica = {"release": 8, "has_state": True, "slots": 100}
+    votes = {"deleted_slots": deleted_slots, "relies_on_replicas": bool(deleted_slots)}
+    replica = {"has_state": True, "slots": 100}
     leading = {"phase": "leading", "leader": "p1"}
     return Health(
         [
@@ -44,19 +44,12 @@ def test_an_incomplete_proposer_is_not_ready_even_without_a_leader(name, lack):
     assert Health([answer(name, "proposer", leader="", slots=10, **lack)]).why_not_ready(name)
 
 
-@pytest.mark.parametrize("learner", [{"is_in_memory": True}, {"release": 7}])
-def test_status_says_that_the_disks_grow_because_a_replica_is_in_memory(learner):
-    (warning,) = replica_warnings(cluster(learner=learner))
+def test_status_says_that_the_disks_grow_because_a_replica_is_in_memory():
+    (warning,) = replica_warnings(cluster(learner={"is_in_memory": True}))
     assert warning.kind == "votes_kept"
     assert (
         "their disks grow: only 1 of the 2 needed complete copies are running (p1); l1 runs in memory" in warning.text
     )
-
-
-@pytest.mark.parametrize(("role", "name"), [("proposer", "p1"), ("learner", "l1")])
-def test_status_names_the_older_node_for_which_votes_are_kept(role, name):
-    (warning,) = replica_warnings(cluster(**{role: {"release": 7, "disk_bytes": 1}}))
-    assert warning.text.endswith(f"upgrade {name}")
 
 
 def test_acceptors_in_memory_and_an_empty_log_get_no_warning():

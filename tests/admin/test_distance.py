@@ -12,12 +12,12 @@ from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.proxy import Proxy
 from tests.helpers.reports import answers
 
-OF_RELEASE_4 = {"address": "a", "problem": "", "sent": 10}
+UNMEASURED = {"address": "a", "problem": "", "sent": 10}
 
 
 def server(milliseconds, **more):
     seconds = milliseconds / 1000
-    return OF_RELEASE_4 | {"round_trip_seconds": seconds, "best_round_trip_seconds": seconds} | more
+    return UNMEASURED | {"round_trip_seconds": seconds, "best_round_trip_seconds": seconds} | more
 
 
 def node(name, *servers, **more):
@@ -50,8 +50,8 @@ SILENT = {
     "a follower that is behind": FAR_LEADER + node("n2", server(0.2), known_end=9000),
     "a follower near a standby": FAR_LEADER + node("n2", server(2), server(0.2, address="b", sent=1)),
     "a leader far from a standby": node("n1", server(0.2), server(2, address="b", sent=1)) + NEAR_FOLLOWER,
-    "a leader of release 4": answers("n1", servers=[OF_RELEASE_4]) + NEAR_FOLLOWER,
-    "a follower of release 4": FAR_LEADER + answers("n2", servers=[OF_RELEASE_4]),
+    "a leader without a round trip": answers("n1", servers=[UNMEASURED]) + NEAR_FOLLOWER,
+    "a follower without a round trip": FAR_LEADER + answers("n2", servers=[UNMEASURED]),
     "a user's transport": node("n1") + node("n2"),
     "no leader": node("n1", server(2), phase="idle") + NEAR_FOLLOWER,
 }
@@ -69,7 +69,7 @@ def test_the_actor_that_is_least_busy_gives_the_round_trip():
 
 
 def test_a_node_that_reports_no_round_trip_is_omitted():
-    health = Health(FAR_LEADER + answers("n2", servers=[OF_RELEASE_4]) + node("n3"))
+    health = Health(FAR_LEADER + answers("n2", servers=[UNMEASURED]) + node("n3"))
     assert round_trip_lines(health.reports) == ["round trip to Redis: n1 2.00 ms"]
     assert health.nodes["n2"].as_json()["servers"][0]["round_trip_seconds"] is None
     assert round_trip_lines(health.reports[1:]) == []

@@ -28,11 +28,10 @@ def test_nodes_at_different_slots_of_one_log_agree(revisions):
     assert health_with(slot_revisions=revisions).healthy
 
 
-@pytest.mark.parametrize(("release", "advice"), [(6, "finalize the upgrade"), (7, "start the other nodes")])
-def test_damaged_rows_are_a_warning(release, advice):
-    (warning,) = health_with(damaged_rows=2, cluster_release=release).early_warnings()
+def test_damaged_rows_are_a_warning():
+    (warning,) = health_with(damaged_rows=2).early_warnings()
     assert (warning.node, warning.kind) == ("n2", "store_damaged")
-    assert advice in warning.text
+    assert "start the other nodes" in warning.text
 
 
 def test_an_overdue_check_is_a_warning_and_a_repair_is_noted():
@@ -51,9 +50,9 @@ def test_the_check_of_a_node_is_as_old_as_that_of_its_slower_actor():
     ("has_deleted", "has_state", "kinds"), [(True, False, ["replicas_few"]), (True, True, []), (False, False, [])]
 )
 def test_too_few_copies_of_deleted_votes_are_a_warning(has_deleted, has_state, kinds):
-    acceptors = [answer(name, release=8, relies_on_replicas=has_deleted) for name in MEMBERS]
+    acceptors = [answer(name, relies_on_replicas=has_deleted) for name in MEMBERS]
     replicas = [
-        answer("p1", "proposer", release=8, has_state=True),
-        answer("l1", "learner", release=8, has_state=has_state),
+        answer("p1", "proposer", has_state=True),
+        answer("l1", "learner", has_state=has_state),
     ]
     assert [warning.kind for warning in replica_warnings(Health(acceptors + replicas))] == kinds

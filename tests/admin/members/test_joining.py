@@ -39,11 +39,6 @@ class Cluster:
         return Decision(None, (1, "n1"), 0, 1, request_id, False, self.decided[group])
 
 
-@pytest.fixture(autouse=True)
-def _is_upgraded(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.admin.members.changes._require_release", lambda *_: None)
-
-
 def joined(cluster: Cluster, name: str, lost: str = "") -> Membership:
     return join(cast(Client, cluster), name, f"store-of-{name}", lost=lost)
 
