@@ -115,8 +115,7 @@ class Job:
     """One call of a job. In Celery, `message` is the id of the message that is delivered."""
 
     def __init__(self, client: Client, key: Key, rules: Rules, codec: ResultCodec, message: str = "") -> None:
-        # Hosts with release 3 of redpaxos know the job by the key as it is printed, so the note is under both keys.
-        # That release has no jobs with `keep=0`.
+        # Release 3 stored the record under the key as it is printed. That release has no jobs with `keep=0`.
         keys = [key.text] if rules.keep == 0 else [key.text, key.as_printed]
         self._record = LockedRecord(client, keys, rules.ttl)
         self._key = self._record.key
@@ -225,8 +224,7 @@ class Job:
             # The record was read before this caller had the lock, and the worker may have finished since.
             if self._record.is_unchanged():
                 self._record.release()
-                # A job may have a second key for hosts with release 3, and the user has to delete both.
-                keys = " and ".join(["that key", *map(repr, self._record.keys[1:])])
+                keys = " and ".join("that key" if key == self._key else repr(key) for key in self._record.stored_keys)
                 raise WorkerDiedError(
                     f"a worker started {self._key!r} and left no result: delete {keys} to run the job again",
                     request_id="",
@@ -234,10 +232,7 @@ class Job:
             return False  # is_unchanged() has read the current record, which _begin() checks next.
         # The start timestamp also reserves quota for the finish timestamp.
         self._start = JobRecord("started", self._record.token, at_ms=now_ms())
-        # The record must outlive any work. With `keep` it still gets the maximum TTL, so that a cluster without TTL
-        # support rejects the job before the work, rather than when the result is stored.
-        ttl = None if self._rules.keep is None else LONGEST_TTL_SECONDS
-        is_started = self._record.replace(self._start, ttl)
+        is_started = self._record.replace(self._start)  # Even with `keep` it has no TTL, and outlives any work.
         if is_started and has_died:
             _log.warning("a worker started %.200r and left no result: the job runs again", self._key)
         return is_started

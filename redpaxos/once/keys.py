@@ -38,7 +38,7 @@ class Key(NamedTuple):
     """The name of a job."""
 
     text: str  # The same for equal arguments.
-    as_printed: str  # As Python prints the arguments. Release 3 of redpaxos uses this text as the key.
+    as_printed: str  # As Python prints the arguments. Release 3 stored records under this text.
 
 
 def key_function(key: str | Callable[..., str], function: Callable[..., Any]) -> Callable[..., Key]:

@@ -4,11 +4,10 @@ A job that has not started has no record. Each job has the lock `once/KEY`, and 
 `once/KEY`. Only the lock holder writes the record, and only if the record is unchanged since it was read. A KEY that is
 not a valid lock name is replaced by a prefix and a digest.
 
-Some calls had a different KEY in release 3 (keys.py). Such a call acquires the locks of both keys and writes its record
-under both, in one transaction. Callers on release 3 and on later releases therefore wait for each other and share
-results.
+Some calls had a different KEY in release 3 (keys.py). Such a call also reads the record under that KEY, or a finished
+job would run again.
 
-Each lock is managed by a Holding (locks/holding.py), which has a `token` only while the lock is held.
+The lock is managed by a Holding (locks/holding.py), which has a `token` only while the lock is held.
 """
 
 import re
@@ -33,8 +32,6 @@ RECORD_PREFIX = "once/"
 
 # Release 3 put NaN into the record of a Celery task, which is then not valid JSON.
 _WITH_ANY_RESULT = re.compile(rb'\{"state":"done","token":(\d+),"result":(.+)\}')
-_LARGEST_COPY_BYTES = 500_000
-"""Two larger records do not fit in one transaction, so the second key then says only that the job is done."""
 
 
 class JobRecord(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -46,7 +43,7 @@ class JobRecord(msgspec.Struct, frozen=True, omit_defaults=True):
     why_not_stored: str = ""
     exact: str = ""  # The result in its exact form, if plain JSON changes it.
     message: str = ""  # The id of the Celery message whose delivery did the job.
-    at_ms: int = 0  # Unix time of the start or the end, by the worker's clock. Releases up to 5 omit and ignore it.
+    at_ms: int = 0  # Unix time of the start or the end, by the worker's clock. Releases up to 5 omit it.
 
     @property
     def has_result(self) -> bool:
@@ -78,13 +75,12 @@ class LockedRecord:
 
     def __init__(self, client: Client, keys: Iterable[str], ttl: float) -> None:
         """`keys` contains the job's key, followed by its release 3 key if that differs."""
-        self.keys = list(dict.fromkeys(map(key_of_record, keys)))
-        self.key = self.keys[0]
+        self._keys = list(dict.fromkeys(map(key_of_record, keys)))
+        self.key = self._keys[0]
         self._store = client._store(ttl)  # noqa: SLF001 - a part of the client.
-        # The latest acquisition of each key's lock. It may be released, or not yet started.
-        self._holdings = {key: self._new_holding(key) for key in self.keys}
+        self._holding = self._new_holding()  # The latest acquisition. It may be released, or not yet started.
         self.known: JobRecord | None = None  # The record as this caller last read or wrote it.
-        self._values = dict.fromkeys(self.keys, b"")  # That record's bytes under each key; empty if absent.
+        self._values = dict.fromkeys(self._keys, b"")  # The bytes under each key; empty if absent.
         self._client = client
         self.may_block = True  # False in an asyncio task, whose thread must not block when the `with` exits.
         self.where = self._store.session.thread.where  # The cluster and its servers, for errors.
@@ -97,16 +93,18 @@ class LockedRecord:
         self, kind: object, error: BaseException | None, traceback: object, *, block: Block | None = None
     ) -> None:
         if error is not None and self.may_block:
-            for holding in self._holdings.values():
-                holding.leave(error)  # Releases the lock, and may wait briefly for the cluster.
+            self._holding.leave(error)  # Releases the lock, and may wait briefly for the cluster.
         self._give_up()
 
     @property
     def token(self) -> int:
-        """The fencing token, or 0 unless the locks of all keys are held."""
-        tokens = [holding.token for holding in self._holdings.values()]
-        # Tokens are revisions of one store, so the highest is above that of every earlier holder of either lock.
-        return max(tokens) if all(tokens) else 0
+        """The fencing token, or 0 unless the lock is held."""
+        return self._holding.token
+
+    @property
+    def stored_keys(self) -> list[str]:
+        """The job's keys that had a record when this caller last read or wrote them."""
+        return [key for key, value in self._values.items() if value]
 
     @property
     def is_forked(self) -> bool:
@@ -115,7 +113,7 @@ class LockedRecord:
 
     def read(self) -> None:
         """Read the record, which needs no lock."""
-        self._learn_from([self._client.kv.get(key) for key in self.keys])
+        self._learn_from([self._client.kv.get(key) for key in self._keys])
 
     def is_unchanged(self) -> bool:
         """Return whether the lock is held and the stored record equals `known`. Updates `known` if it differs."""
@@ -127,29 +125,20 @@ class LockedRecord:
         Returns True on success. On failure, this updates `known`, or detects that the lock is lost. The call blocks
         while the cluster is unreachable.
         """
-        values = dict.fromkeys(self.keys, msgspec.json.encode(record) if record else b"")
-        if record and len(values[self.key]) > _LARGEST_COPY_BYTES:
-            why = "only release 4 and later can read it"
-            short = msgspec.json.encode(JobRecord("done", record.token, why_not_stored=why, at_ms=record.at_ms))
-            values |= dict.fromkeys(self.keys[1:], short)
-        if not self._if_unchanged([_write_of(key, value, ttl) for key, value in values.items()]):
+        value = msgspec.json.encode(record) if record else b""
+        if not self._if_unchanged([_write_of(self.key, value, ttl)]):
             return False
         self.known = record
-        self._values = values
+        self._values[self.key] = value
         return True
 
     def acquire(self, wait: float) -> bool:
         """Wait up to `wait` seconds for the lock unless this caller already holds it. Return whether it is held."""
-        wait = min(wait, FOREVER_SECONDS)
-        for key in self.keys:
-            if not self._holdings[key].token:
-                holding = self._new_holding(key)
-                self._holdings[key] = holding
-                began = time.monotonic()
-                if not holding.acquire(wait, self._store.seconds(CLIENT_TIMEOUT)):
-                    return False
-                holding.is_in_block = True  # A `with` will release it.
-                wait = max(0.0, wait - (time.monotonic() - began))
+        if not self.token:
+            self._holding = self._new_holding()
+            if not self._holding.acquire(min(wait, FOREVER_SECONDS), self._store.seconds(CLIENT_TIMEOUT)):
+                return False
+            self._holding.is_in_block = True  # A `with` will release it.
         return bool(self.token)
 
     def acquire_again(self) -> None:
@@ -161,18 +150,17 @@ class LockedRecord:
 
     def release(self) -> None:
         """Release the lock, if it is held."""
-        for holding in self._holdings.values():
-            if holding.token:
-                with suppress(RedpaxosError):  # The lock was lost, or is free after its ttl at the latest.
-                    holding.release(self._store.seconds(CLIENT_TIMEOUT))
+        if self.token:
+            with suppress(RedpaxosError):  # The lock was lost, or is free after its ttl at the latest.
+                self._holding.release(self._store.seconds(CLIENT_TIMEOUT))
 
-    def _new_holding(self, key: str) -> Holding:
-        return Holding(self._store.session, ClaimQueue(self._store, _name_of_lock(key)).line, f"the lock of {key!r}")
+    def _new_holding(self) -> Holding:
+        line = ClaimQueue(self._store, _name_of_lock(self.key)).line
+        return Holding(self._store.session, line, f"the lock of {self.key!r}")
 
     def _give_up(self) -> None:
-        """Release the locks without waiting for the cluster, which is safe even in a finalizer."""
-        for holding in self._holdings.values():
-            holding.give_up()
+        """Release the lock without waiting for the cluster, which is safe even in a finalizer."""
+        self._holding.give_up()
 
     def _if_unchanged(self, writes: list[Operation]) -> bool:
         """Execute the writes if the lock is held and the stored record equals `known`.
@@ -180,7 +168,7 @@ class LockedRecord:
         Returns True on success. On failure, this updates `known`. If the record turns out to be unchanged, the lock was
         lost, and this caller releases the lock.
         """
-        conditions = [holding.guard for holding in self._holdings.values()]
+        conditions = [self._holding.guard]
         # A missing key compares equal to the empty value.
         conditions += (Condition(key, Subject.VALUE, "=", value) for key, value in self._values.items())
         outcome = self._until_answered(conditions, writes)
@@ -189,7 +177,7 @@ class LockedRecord:
             # Each result is the Get of one key, and has one item or none.
             self._learn_from([next(iter(cast(Found, found).items), None) for found in outcome.results])
             if self._values == before:
-                self.release()  # The record is unchanged, so a lock's guard must have failed.
+                self.release()  # The record is unchanged, so the lock's guard must have failed.
         return outcome.succeeded
 
     def _until_answered(self, conditions: list[Condition], writes: list[Operation]) -> Branch:
@@ -200,7 +188,7 @@ class LockedRecord:
         while True:
             # Retrying is safe: if an earlier attempt changed the record, the conditions fail.
             with suppress(NotDoneError, OutcomeUnknownError):
-                return self._client.kv.txn(conditions, writes, [Get(key) for key in self.keys])
+                return self._client.kv.txn(conditions, writes, [Get(key) for key in self._keys])
             self._check_waiting()
 
     def _check_waiting(self) -> None:
@@ -226,7 +214,7 @@ class LockedRecord:
         self.known = max(
             records, key=lambda record: (record.state == "done", record.has_result, record.token), default=None
         )
-        self._values = {key: item.value if item else b"" for key, item in zip(self.keys, items, strict=True)}
+        self._values = {key: item.value if item else b"" for key, item in zip(self._keys, items, strict=True)}
 
 
 def _write_of(key: str, value: bytes, ttl: float | None) -> Operation:

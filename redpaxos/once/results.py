@@ -1,8 +1,7 @@
 """Store a job's result in its record, so that other callers get an equal value or an error that explains why not.
 
 A record holds the result as plain JSON, which is decoded according to the return annotation. If plain JSON would change
-the result, the record also holds the result's *exact form*, which includes type names (exact.py). Release 3 reads only
-the plain form.
+the result, the record also holds the result's *exact form*, which includes type names (exact.py).
 """
 
 import inspect
@@ -59,9 +58,8 @@ class ResultCodec:
         is_good_enough = is_same or bool(exact) or self._may_change  # Otherwise readers would get a changed result.
         if plain and is_good_enough:
             yield replace(done, result=msgspec.Raw(plain), exact=exact)
-        # Omitting the plain form shortens the record, and a release 3 host then reports the reason.
-        if exact:
-            yield replace(done, exact=exact, why_not_stored="only release 4 and later can read it")
+        if exact:  # Omitting the plain form shortens the record.
+            yield replace(done, exact=exact)
         has_both_forms = bool(plain and exact)
         if has_both_forms and self._may_change:  # The exact form was too large even alone, but the plain one may fit.
             yield replace(done, result=msgspec.Raw(plain))

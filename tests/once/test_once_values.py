@@ -18,9 +18,8 @@ import msgspec
 import pytest
 from pydantic import AnyUrl, BaseModel, Field, SecretStr
 
-from redpaxos.errors import NotDoneError, RejectedError
+from redpaxos.errors import RejectedError
 from redpaxos.once import ResultNotStoredError, WorkerDiedError, once
-from tests.helpers.cluster import eventually
 
 
 class Order:
@@ -189,22 +188,29 @@ def test_a_field_with_a_format_spec_is_formatted_by_it(client):
     assert keys_of(client, "pay/{order:.1f}", 7, 7.0, Decimal("7.00")) == ["once/pay/7.0"]
 
 
-def test_a_call_waits_for_release_3_under_its_key_and_finds_that_it_died(client):
-    pay = once(client, key="pay/{order}", wait=0, if_died="raise")(lambda order: "x" * 600_000)
-    client.kv.put("once/pay/7.0", '{"state":"started","token":1}')
-    with client.lock("once/pay/7.0"), pytest.raises(NotDoneError, match="another caller is still running"):
-        pay(7.0)
-    eventually(lambda: not list(client.kv.items("lock/")))
-    with pytest.raises(
-        WorkerDiedError, match=r"'once/pay/7' and left no result: delete that key and 'once/pay/7\.0' to"
-    ):
-        pay(7.0)
-    client.kv.delete("once/pay/7.0")
-    assert pay(7.0) == pay(7.0) == pay(7) == "x" * 600_000
+def test_a_job_that_release_3_has_finished_under_the_printed_key_does_not_run_again(client):
+    client.kv.put("once/pay/7.0", '{"state":"done","token":1,"result":"stored"}')
+    assert once(client, key="pay/{order}")(lambda order: "again")(7.0) == "stored"
 
 
-def test_release_3_finds_the_lock_of_its_key_held_during_the_work(client):
-    assert once(client, key="pay/{order}")(lambda order: client.lock("once/pay/{8, 1}").acquire(0))({8, 1}) is False
+@pytest.mark.parametrize("keys", [["once/pay/7.0"], ["once/pay/7", "once/pay/7.0"]], ids=["release 3", "0.14"])
+def test_a_start_under_the_printed_key_counts_as_a_dead_worker(client, keys):
+    for key in keys:
+        client.kv.put(key, '{"state":"started","token":1}')
+    named = " and ".join(["that key", "'once/pay/7.0'"][-len(keys) :])
+    with pytest.raises(WorkerDiedError, match=f"'once/pay/7' and left no result: delete {named} to"):
+        once(client, key="pay/{order}", if_died="raise")(lambda order: "x")(7.0)
+    runs = []
+    pay = once(client, key="pay/{order}")(lambda order: runs.append(order) or "paid")
+    assert (pay(7.0), pay(7.0), pay(7), runs) == ("paid", "paid", "paid", [7.0])
+
+
+def test_a_job_has_one_lock_and_one_record(client):
+    @once(client, key="pay/{order}")
+    def pay(order):
+        return len(client.kv.ls("lock/").items)
+
+    assert (pay(7.0), [item.key for item in client.kv.items("once/")]) == (1, ["once/pay/7"])
 
 
 def test_long_and_unusual_keys_stay_distinct(client):
