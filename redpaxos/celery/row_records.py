@@ -84,9 +84,8 @@ class RowRecords:
         }
         self._before_sending: dict[int, _RowRecord | None] = {}  # The record replaced by the last write_sent().
         self._key_of_reading = f"{records.prefix}#tables"
-        recorded_reading = records.read(self._key_of_reading).get(
-            self._key_of_reading, b"null"
-        )  # Release 3 records none.
+        # Release 3 has recorded none.
+        recorded_reading = records.read(self._key_of_reading).get(self._key_of_reading, b"null")
         self._reading = msgspec.json.decode(recorded_reading, type=Reading | None)
 
     def resume(self, rows: list[Row], reading: Reading, app: Any, now: datetime) -> dict[str, RowEntry] | None:

@@ -606,14 +606,3 @@ def test_a_deployment_starts_above_the_quota_but_later_jobs_are_rejected(start, 
             scheduler.add_job(RUN, "interval", days=1)
     finally:
         scheduler.shutdown()
-
-
-def test_a_full_cluster_of_release_5_is_not_reported_as_silent(start, now, exceed_quota, monkeypatch, caplog):
-    scheduler, store = start()
-    scheduler.add_job(RUN, "interval", days=1, next_run_time=now)
-    exceed_quota()
-    monkeypatch.setattr(KeyValueStore, "release", 5)
-    assert reserved(store, now) == {}
-    assert "beyond the cluster's quota" in caplog.text
-    assert "until the cluster answers" not in caplog.text
-    assert "keep running" not in caplog.text

@@ -1,7 +1,7 @@
 """Nodes that were not given a state machine do not harm the nodes that have it."""
 
 import io
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 
 import pytest
 
@@ -13,19 +13,32 @@ from redpaxos.admin.health import Health
 from redpaxos.admin.replicas import complete_copies
 from redpaxos.errors import NodeFailedError, NotDoneError, RejectedError
 from redpaxos.node import Node, NodeConfig, disk_stores
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.replica.machine_use import MachineUse
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.records import Voted
+from redpaxos.paxos.values import OpenSession, Operations, Upgrade
+from redpaxos.storage.sqlite import SqliteStorage
 from redpaxos.transport.open import open_transport
 from tests.helpers.cluster import DEADLINE_SECONDS, eventually, settle
 from tests.helpers.lottery import Lottery
 from tests.helpers.machines import Sum
+from tests.helpers.node_context import FIRST, batch
+from tests.helpers.stores import admitted
 
 pytestmark = [pytest.mark.server, pytest.mark.slow]
 
 MEMBERS = ("n1", "n2", "n3")
 MACHINES = (("sum", Sum), ("lottery", Lottery))
 SETTINGS = Settings(audit_seconds=0.05, snapshot_bytes=20_000, kept_log_bytes=20_000)
-BEFORE_UPGRADE = Settings(max_cluster_version=8, audit_seconds=600)
+NO_AUDITS = Settings(audit_seconds=600)
+# A log of release 8, which let a cluster abandon a machine.
+OLD_LOG = (
+    batch(Upgrade(8)),
+    batch(OpenSession("c", 1, 60_000), Operations(1, 1, 1, KEY_VALUE, (encode(Put("key", b"old")),))),
+    batch(Operations(1, 2, 2, "sum", (b"5",))),
+)
 LACKS = "lacks the state machine 'sum'"
 
 
@@ -50,6 +63,15 @@ class Site:
             self.nodes[name] = Node(config, lambda: open_transport(self.url), stores, machines=machines)
             self.stack.callback(self.nodes[name].stop)
             self.nodes[name].start()
+
+    def write_old_log(self):
+        """Give the stopped members the stores of a cluster that has chosen OLD_LOG."""
+        votes = [Voted(LOG, slot, FIRST, value) for slot, value in enumerate(OLD_LOG)]
+        for name in self.members:
+            for store, records in (("acceptor", votes), ("log", [])):
+                path = self.directory / name / f"{store}.sqlite3"
+                with closing(SqliteStorage.open(path, cluster=self.directory.name, node=name)) as storage:
+                    admitted(storage).write(records, sync=True)
 
     def start_with_machines_on_n1(self):
         self.start("n1", priority=2)
@@ -189,15 +211,12 @@ def test_an_unused_machine_is_added_and_dropped_host_by_host(make_site, caplog):
 @pytest.mark.parametrize(("name", "options"), [("n3", {}), ("x1", {"roles": ("learner",)})])
 def test_a_replica_catches_up_with_a_cluster_that_abandoned_a_machine(make_site, monkeypatch, name, options):
     site = make_site()
-    site.start(*MEMBERS, settings=BEFORE_UPGRADE)
-    site.client.kv.put("key", "old")
-    assert site.client.kv.get("key", node="n3").value == b"old"
-    site.nodes["n3"].leave()
-    site.sum.call(b"5")
+    site.write_old_log()
     with monkeypatch.context() as patch:
         # Like release 8, these nodes skip the call, and save a snapshot without the machine.
         patch.setattr(MachineUse, "require_complete", lambda use: use.skipped.clear())
-        site.start("n1", "n2", machines=(), settings=BEFORE_UPGRADE)
+        site.start("n1", "n2", machines=(), settings=NO_AUDITS)
+        assert site.client.kv.get("key").value == b"old"
         site.client.kv.put("key", "new")
         assert [site.client.kv.get("key", node=each).value for each in ("n1", "n2")] == [b"new"] * 2
     for _ in range(2):
@@ -207,8 +226,9 @@ def test_a_replica_catches_up_with_a_cluster_that_abandoned_a_machine(make_site,
 
 def test_a_machine_that_was_called_before_the_upgrade_is_needed_if_the_leader_has_it(make_site, caplog):
     site = make_site()
-    site.start(*MEMBERS, settings=BEFORE_UPGRADE)
-    site.sum.call(b"5")
+    site.write_old_log()
+    site.start(*MEMBERS, settings=NO_AUDITS)
+    assert [site.sum.ask(b"", node=name) for name in MEMBERS] == [b"5"] * 3
     site.start("n3", machines=())
     site.start("x1", machines=(), roles=("learner",))
     with pytest.raises(NodeFailedError, match=LACKS):

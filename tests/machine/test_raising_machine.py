@@ -12,7 +12,6 @@ import redpaxos.asyncio
 from redpaxos import CommandRaisedError, NodeFailedError, RejectedError
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
-from redpaxos.paxos.releases import RAISED_RELEASE
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually, settle
@@ -33,17 +32,6 @@ class Votes:
 ERROR_TEXT = "the command ran and may have changed state, but the state machine raised ValueError: invalid literal"
 
 
-def await_finalization(client):
-    """Wait until all members have executed the finalization."""
-    eventually(lambda: client.propose("a cluster with an empty log does not turn", id="first"))
-    eventually(
-        lambda: (
-            [one["cluster_release"] >= RAISED_RELEASE for one in client.status() if "leader" in one]
-            == [True] * len(MEMBERS)
-        )
-    )
-
-
 class Broken(Sum):
     def execute(self, command):
         raise ValueError("only here")
@@ -60,7 +48,6 @@ def test_a_node_that_alone_raises_stops_in_an_idle_cluster_and_the_caller_gets_t
         nodes[name].start()
     try:
         with Client(MemoryTransport(hub), "test") as client:
-            await_finalization(client)
             settle(nodes.values())
             client.transfer_lead("n1")
             eventually(lambda: {one["leader"] for one in client.status() if "leader" in one} == {"n1"})
@@ -98,7 +85,6 @@ def test_every_kind_of_client_gets_the_error_and_nodes_start_again(cluster):
     options = ("--machines", "votes=tally:Votes")
     cluster.start(options=options)
     with cluster.client() as client:
-        await_finalization(client)
         votes = client.machine("votes")
         with pytest.raises(CommandRaisedError, match=ERROR_TEXT) as raised:
             votes.call(b"five", timeout=DEADLINE_SECONDS)
@@ -128,7 +114,6 @@ def test_a_cluster_that_is_stuck_under_release_3_recovers_as_the_manual_says(clu
         cluster.kill(*MEMBERS)
         cluster.start(options=patient)
         assert votes.ask(b"", timeout=DEADLINE_SECONDS) == b"5"
-        await_finalization(client)
         with pytest.raises(CommandRaisedError, match=ERROR_TEXT):
             votes.call(b"five", timeout=DEADLINE_SECONDS)
         cluster.kill(*MEMBERS)

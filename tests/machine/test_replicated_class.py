@@ -7,7 +7,6 @@ from contextlib import ExitStack
 from copy import copy
 from datetime import date
 from typing import TypedDict
-from unittest.mock import Mock
 
 import pytest
 
@@ -16,11 +15,10 @@ from redpaxos.admin.backup.directories import back_up_directories
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
-from redpaxos.client import Client, thread_of
+from redpaxos.client import Client
 from redpaxos.errors import CommandRaisedError, NotDoneError, RejectedError
 from redpaxos.machine import MachineClient, read
 from redpaxos.node import Node, NodeConfig, disk_stores
-from redpaxos.rpc.thread import ClientThread
 from redpaxos.simulation import Simulate
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.cluster import DEADLINE_SECONDS, eventually
@@ -64,7 +62,7 @@ class LaterNotes(Notes):
 
 @pytest.fixture
 def start(tmp_path):
-    """Return a function that starts a one-node cluster, and returns the node and a client after finalization."""
+    """Return a function that starts a one-node cluster, and returns the node and a client."""
     with ExitStack() as stack:
 
         def start(name, **machines):
@@ -75,7 +73,6 @@ def start(tmp_path):
             node.start()
             stack.callback(node.stop)
             client = stack.enter_context(Client(MemoryTransport(hub), name, timeout=DEADLINE_SECONDS))
-            thread_of(client).require_release(4, "this test", DEADLINE_SECONDS)
             eventually(lambda: client.status() and client.cluster_id)
             return node, client
 
@@ -174,15 +171,6 @@ def test_the_attributes_of_an_exception_reach_the_caller(start):
             method()
         assert (caught.value.limit, caught.value.args) == (limit, (f"at most {limit}",))
         assert isinstance(caught.value, outcome)
-
-
-def test_a_proxy_sends_no_command_to_a_cluster_that_is_not_finalized(start, monkeypatch):
-    notes = start("one", notes=Notes)[1].machine("notes").proxy(Notes, timeout=DEADLINE_SECONDS)
-    with monkeypatch.context() as patch:
-        patch.setattr(ClientThread, "require_release", Mock(side_effect=NotDoneError("not turned")))
-        with pytest.raises(NotDoneError, match="not turned"):
-            notes.add("early")
-    assert notes.add("late") == ["late"]
 
 
 @pytest.mark.slow

@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError, RejectedError
-from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.scenarios.plan import CLUSTER, NodePlan, Plan
 from redpaxos.simulation.scenarios.swarm import draw_general
 from tests.helpers.parts import Ended
@@ -167,9 +166,9 @@ class User:
         self._simulation.add_user()
 
 
-def plain_plan(seed: int, release: int = RELEASE) -> Plan:
+def plain_plan(seed: int) -> Plan:
     """Return a plan with one fault-free node, in which only the users have faults. It runs fastest."""
-    return Plan(seed, (NodePlan("n1", release=release),), ("n1",), chaos_seconds=0.2, core=("n1",), is_admitted=True)
+    return Plan(seed, (NodePlan("n1"),), ("n1",), chaos_seconds=0.2, core=("n1",), is_admitted=True)
 
 
 def run(seed: int):

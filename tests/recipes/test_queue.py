@@ -1,4 +1,4 @@
-"""The queue, before and after the upgrade to the release that claims in one command."""
+"""The queue gives each item to one worker at a time, in order."""
 
 import asyncio
 import queue
@@ -16,8 +16,6 @@ from redpaxos.client import Client
 from redpaxos.kv import Append, Put
 from redpaxos.locks.holding import Holding
 from redpaxos.locks.requests import ClaimRequests
-from redpaxos.paxos.releases import CLAIM_RELEASE
-from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.recipes import EmptyError
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryTransport
@@ -25,11 +23,6 @@ from tests.helpers.cluster import eventually
 from tests.helpers.inbox import wait_until
 
 pytestmark = pytest.mark.slow
-
-
-@pytest.fixture(scope="module", params=[CLAIM_RELEASE - 1, RELEASE], ids="release-{}".format)
-def release(request):
-    return request.param
 
 
 def test_items_come_by_priority_and_then_by_age_and_leave_no_key(cluster):

@@ -5,7 +5,6 @@ The mutants name these tests.
 
 import pytest
 
-from redpaxos.paxos.releases import CLAIM_RELEASE
 from tests.recipes.invariants import RECIPES
 from tests.recipes.simulation import RecipeSimulation, plain_plan, run
 
@@ -17,14 +16,6 @@ def test_a_recipe_keeps_its_invariants_under_the_faults_of_its_users(recipe):
     # Only about one run in three shows a barrier's miscount.
     for seed in range(7 if recipe == "barrier" else 2):
         result = RecipeSimulation(plain_plan(seed), recipe).run()
-        assert result.violation is None, result.report()
-
-
-@pytest.mark.parametrize("recipe", ["queue", "counter"])
-@pytest.mark.slow
-def test_a_recipe_keeps_its_invariants_before_finalization(recipe):
-    for seed in range(2):
-        result = RecipeSimulation(plain_plan(seed, CLAIM_RELEASE - 1), recipe).run()
         assert result.violation is None, result.report()
 
 

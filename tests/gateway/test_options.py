@@ -1,54 +1,37 @@
-"""`redpaxos port` is an alias of `redpaxos gateway`, and whatever was set up for it keeps working."""
+"""The options, the start-up line, the log and the metrics of `redpaxos gateway run`."""
 
 import json
 import re
 import subprocess
 import sys
-import tomllib
 from contextlib import closing
 from http.client import HTTPConnection
-from pathlib import Path
 
 import pytest
 import redis
 from click.testing import CliRunner
 
 from redpaxos.cli import cli
-from redpaxos.gateway.passwords import verify_password
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import DEADLINE_SECONDS
 from tests.helpers.servers import find_server, free_port
 
-both_names = pytest.mark.parametrize("name", ["gateway", "port"])
 METRICS = """ready files_valid connections subscriptions commands_total command_seconds_bucket wrong_guesses_total
     calculator_restarts_total failed_logins_total connections_cut_total"""
 
 
-def test_the_help_lists_only_the_gateway():
-    commands = re.findall(r"^  (\w+)", CliRunner().invoke(cli, ["--help"]).stdout, re.MULTILINE)
-    assert {"gateway", "port"}.intersection(commands) == {"gateway"}
-
-
-def test_both_extras_install_the_same_packages():
-    project = tomllib.loads((Path(__file__).parents[2] / "pyproject.toml").read_text())["project"]
-    assert project["optional-dependencies"]["port"] == project["optional-dependencies"]["gateway"]
-
-
-def test_the_alias_hashes_a_password():
-    assert verify_password(b"two", CliRunner().invoke(cli, ["port", "hash"], input="two\n").stdout.strip())
-
-
-@both_names
 @pytest.mark.parametrize("key", ["listen", "users_file", "tls_cert_file", "tls_key_file", "redis_server_path", "http"])
-def test_each_option_has_its_flag_variables_and_file_key(name, key, tmp_path, monkeypatch):
+def test_each_option_has_its_flag_variables_and_file_key(key, tmp_path, monkeypatch):
     seen = []
-    monkeypatch.setattr(cli.commands[name].commands["run"], "callback", lambda **options: seen.append(options[key]))
+    monkeypatch.setattr(
+        cli.commands["gateway"].commands["run"], "callback", lambda **options: seen.append(options[key])
+    )
     config = tmp_path / "config.toml"
     config.write_text(f'{key} = "file"')
-    command = [name, "run", "--cluster", "demo"]
+    command = ["gateway", "run", "--cluster", "demo"]
     CliRunner().invoke(cli, [*command, "--" + key.replace("_", "-"), "flag"])
     CliRunner().invoke(cli, command, env={f"REDPAXOS_{key}".upper(): "variable"})
-    CliRunner().invoke(cli, command, env={f"REDPAXOS_{name}_RUN_{key}".upper(): "command variable"})
+    CliRunner().invoke(cli, command, env={f"REDPAXOS_GATEWAY_RUN_{key}".upper(): "command variable"})
     CliRunner().invoke(cli, [*command, "--config", str(config)])
     assert seen == ["flag", "variable", "command variable", "file"]
 
@@ -56,15 +39,14 @@ def test_each_option_has_its_flag_variables_and_file_key(name, key, tmp_path, mo
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-@both_names
 @pytest.mark.parametrize("log_format", ["text", "json"])
-def test_only_the_start_up_line_and_the_log_depend_on_the_name(name, log_format, redis_server):
+def test_a_gateway_announces_itself_and_serves_commands_and_metrics(log_format, redis_server):
     """It starts an interpreter."""
     listen, http = (f"127.0.0.1:{free_port()}" for _ in range(2))
-    command = [sys.executable, "-m", "redpaxos", name, "run", "--redis", redis_server.url, "--cluster", "alias"]
+    command = [sys.executable, "-m", "redpaxos", "gateway", "run", "--redis", redis_server.url, "--cluster", "shop"]
     command += ["--listen", listen, "--http", http, "--redis-server-path", find_server(), "--log-format", log_format]
     with (
-        LocalCluster(redis_server.url, name="alias") as cluster,
+        LocalCluster(redis_server.url, name="shop") as cluster,
         cluster.connect() as python,
         subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True) as process,
     ):
@@ -83,7 +65,7 @@ def test_only_the_start_up_line_and_the_log_depend_on_the_name(name, log_format,
     assert process.returncode == 0
     assert set(METRICS.split()) <= set(re.findall(r"redpaxos_port_(\w+)", metrics))
     if log_format == "text":
-        assert line == f"{name} {listen} of cluster alias is up\n"
+        assert line == f"gateway {listen} of cluster shop is up\n"
     else:
-        assert json.loads(line) == {"cluster": "alias", "event": "up", "listen": listen, "http": http}
-        assert {json.loads(record)["node"] for record in log.splitlines()} == {name}
+        assert json.loads(line) == {"cluster": "shop", "event": "up", "listen": listen, "http": http}
+        assert {json.loads(record)["node"] for record in log.splitlines()} == {"gateway"}
