@@ -17,11 +17,10 @@ from redpaxos.paxos.messages.local import StartCampaign
 from redpaxos.paxos.messages.rollback_detection import CheckMarks, MarksChecked
 from redpaxos.paxos.messages.wire import Accept, Accepted, Call, Promise
 from redpaxos.paxos.storage.formats import RELEASE
-from redpaxos.paxos.storage.records import Mark
+from redpaxos.paxos.storage.records import Mark, PeerStore
 from redpaxos.paxos.values import OpenSession, Operations
-from tests.event_loop.stage import CHANNELS, CODEC, MEMBERS, Stage
+from tests.event_loop.stage import CHANNELS, CLUSTER_ID, CODEC, MEMBERS, Stage
 
-CLUSTER_ID = "0123456789abcdef"
 CLIENT = CLIENT_PREFIX + "a"
 LEARNER_CHANNEL = "n1" + LEARNER_SUFFIX
 THRIFTY_TARGET = "n1" + THRIFTY_SUFFIX
@@ -35,10 +34,11 @@ class FastPathStage(Stage):
         self, kind, members=MEMBERS, settings=None, *, release=RELEASE, offer=RELEASE, machines=STANDARD_MACHINES
     ):
         super().__init__(kind, settings=settings, membership=first_members(members), machines=machines)
+        self.storage.ignored = (PeerStore,)
         self.members = members
         self.context = self.wiring.context
         self.context.releases.cluster = release
-        self.context.cluster_id.known = CLUSTER_ID
+        self.bootstrap()
         self.wiring.hand_over = self.hand_over
         self._offer = offer
         self._frame_counts = Counter()

@@ -11,6 +11,7 @@ BALLOT = Ballot(1, "n1")
 def leading() -> Stage:
     """Return the proposer of the leader n1. n2 and n3 are also eligible, and n3 has answered its heartbeat."""
     stage = Stage(ProposerLoop)
+    stage.bootstrap()
     for _, expire in list(stage.timers.waiting):
         expire()
     stage.drain()

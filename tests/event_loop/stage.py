@@ -2,6 +2,7 @@
 
 from collections import Counter
 from collections.abc import Callable, Sequence
+from functools import partial
 from random import Random
 
 from msgspec.structs import replace
@@ -21,7 +22,8 @@ from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.records import PeerStore, Record
+from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.paxos.storage.records import Marked, PeerStore, Record
 from redpaxos.storage.base import StorageError
 from redpaxos.storage.memory import MemoryStorage
 from redpaxos.transport.base import Deliver, TransportDownError
@@ -30,6 +32,10 @@ MEMBERS = ("n1", "n2", "n3")
 FINGERPRINT = majority(MEMBERS).fingerprint
 CHANNELS = Channels("demo")
 CODEC = Codec("demo")
+CLUSTER_ID = "0123456789abcdef"
+
+current_envelope = partial(Envelope, release=RELEASE, offer=RELEASE)
+"""Makes the envelope of a sender that runs this release."""
 
 Act = tuple[str, object]
 """`("write", records)` or `("publish", (channel, payload))`."""
@@ -45,6 +51,8 @@ class JournalStorage(MemoryStorage):
         self.journal = journal
         # The `sync` argument of each write.
         self.syncs: list[bool] = []
+        # The kinds of records that the journal leaves out: peers' store ids and write positions.
+        self.ignored: tuple[type, ...] = (PeerStore, Marked)
         self.fails = False
         self.closed = False
 
@@ -52,8 +60,7 @@ class JournalStorage(MemoryStorage):
         if self.fails:
             raise StorageError("no space left on device")
         super().write(records, sync=sync)
-        # These tests ignore the records of peers' store ids.
-        if kept := tuple(record for record in records if not isinstance(record, PeerStore)):
+        if kept := tuple(record for record in records if not isinstance(record, self.ignored)):
             self.journal.append(("write", kept))
             self.syncs.append(sync)
 
@@ -109,6 +116,7 @@ class Stage(Host):
         *,
         former: Replica | None = None,
         machines: Machines = STANDARD_MACHINES,
+        has_searched: bool = True,
     ) -> None:
         self.journal: list[Act] = storage.journal if storage else []
         self.node = node
@@ -147,10 +155,15 @@ class Stage(Host):
             mailbox=self.mailbox,
             host=self,
             former=former,
+            has_searched=has_searched,
         )
         self.actor = kind(self.wiring)
         self.actor.start()
         self.journal.clear()
+
+    def bootstrap(self) -> None:
+        """Give the actor its cluster's id, as the cluster's first decision does."""
+        self.wiring.context.cluster_id.adopt(CLUSTER_ID)
 
     def trace(self, event, line):
         self.lines.append(line)
@@ -192,7 +205,8 @@ class Stage(Host):
         """Return the next frame from one store of a node, and the frame's number. Each store has an id of its own."""
         number = self._sent_count[source, store] = self._sent_count.get((source, store), 0) + 1
         group_messages = tuple(GroupMessage(LOG, message) for message in messages)
-        envelope = Envelope("demo", source, store, f"store-of-{source}-{store}", 1, number, group_messages, FINGERPRINT)
+        store_id = f"store-of-{source}-{store}"
+        envelope = current_envelope("demo", source, store, store_id, 1, number, group_messages, FINGERPRINT)
         return CODEC.encode(envelope), number
 
     def put_messages(self, source: str, *messages: GroupMessage, target: str = "acceptors", store: str = "log") -> None:
@@ -203,7 +217,7 @@ class Stage(Host):
         number = self._sent_count[source, target] = self._sent_count.get((source, target), 0) + 1
         incarnation = self.storage.identity.incarnation if source == self.node else 1
         return CODEC.encode(
-            Envelope(
+            current_envelope(
                 "demo",
                 source,
                 store,

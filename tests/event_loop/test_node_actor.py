@@ -108,13 +108,14 @@ def private_names(source):
 def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
     listed = {
         "member.py": {
+            "_ActorStop",
             "_actor_loop",
             "_actor_loop_running",
             "_actor_loop_teardown",
             "_handle_failure",
             "_start_actor_loop",
+            "_stop",
         },
-        "compatibility.py": {"_ActorStop", "_handle_receive", "_start_actor_loop", "_stop"},
         # `_actor` and `_future` are our own attributes, which have the names of two modules of Pykka.
         "handlers.py": {"_actor", "_future"},
         "cleanup.py": {"_actor", "_actor_loop", "_future", "_start_actor_loop"},

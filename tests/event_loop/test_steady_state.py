@@ -39,11 +39,10 @@ NOOP = encode_batch(OTHER, ())
 TO_OTHERS = CHANNELS.outgoing(OTHER_ACCEPTORS, "n1")
 
 
-def beside_another(kind, release=4):
+def beside_another(kind):
     """Return the stage of an actor on a node with two actors. Handed-over frames are recorded in the journal."""
     stage = Stage(kind)
     stage.wiring.hand_over = lambda channel, payload: stage.journal.append(("hand over", (channel, payload)))
-    stage.wiring.context.releases.cluster = release
     stage.drain()
     stage.journal.clear()
     return stage
@@ -81,7 +80,7 @@ def own_accept(stage, slot, value=b"v"):
 
 def timed_acceptor():
     """Return the stage of an acceptor that declined its first inline call, and then voted quickly on its own thread."""
-    stage = beside_another(AcceptorLoop, release=3)
+    stage = beside_another(AcceptorLoop)
     assert not stage.actor.entrance.inline_cycle(*own_accept(stage, 0))
     stage.put_frame(*own_accept(stage, 0))
     stage.drain()
@@ -96,11 +95,6 @@ def test_a_proposal_is_handed_to_the_local_acceptor_after_it_is_published_for_th
     propose(stage := beside_another(ProposerLoop))
     assert ways_of(stage, Accept) == [("publish", TO_OTHERS), ("hand over", TO_OTHERS)]
     assert ways_of(stage, Prepare) == [("publish", CHANNELS.outgoing("acceptors", "n1"))]
-
-
-def test_before_finalization_a_proposal_is_published_where_release_3_receives_it():
-    propose(stage := beside_another(ProposerLoop, release=3))
-    assert ways_of(stage, Accept) == [("publish", CHANNELS.outgoing("acceptors", "n1"))]
 
 
 def test_an_acceptor_receives_what_other_members_send_to_their_remote_acceptors():
@@ -145,8 +139,9 @@ def test_a_frame_that_was_handed_over_does_not_show_that_the_node_may_publish():
 def test_an_inline_call_writes_the_vote_and_then_sends_it():
     stage = timed_acceptor()
     assert stage.actor.entrance.inline_cycle(*own_accept(stage, 1))
-    assert stage.acts == ["write", "publish"]
-    assert (stage.writes, stage.said) == ([(Voted(LOG, 1, OWN, b"v"),)], [Accepted(OWN, 1, 1)])
+    assert stage.acts == ["write", "hand over"]
+    assert stage.writes == [(Voted(LOG, 1, OWN, b"v"),)]
+    assert ways_of(stage, Accepted) == [("hand over", CHANNELS.outgoing("n1/desk", "n1"))]
 
 
 def test_a_large_proposal_is_left_to_the_acceptors_thread():
@@ -285,7 +280,7 @@ def test_slots_are_written_before_the_store_is_closed():
 
 def test_truncation_keeps_up_however_many_slots_come_between_two_timers():
     stage = Stage(LearnerLoop, settings=Settings(snapshot_bytes=1024, kept_log_bytes=1024, snapshot_pause_seconds=0.0))
-    stage.play("n2", SnapshotSaved(END_SLOT - 1, 0), target="everyone")
+    stage.play("n2", SnapshotSaved(END_SLOT - 1, 0, 0), target="everyone")
     for slot in range(1000):
         stage.play("n2", Decided(OTHER, slot, NOOP), target="learners")
         while slot % 50 == 0 and (due := [expire for seconds, expire in stage.timers.waiting if not seconds]):

@@ -5,16 +5,18 @@ import pytest
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.membership.facts import StoreFacts
 from redpaxos.paxos.membership.peers import PeerStoreMismatchError
-from redpaxos.paxos.messages.codec import Envelope, GroupMessage
+from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.membership import StoreMismatch
 from redpaxos.paxos.messages.wire import AskReport
-from tests.event_loop.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage
+from tests.event_loop.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage, current_envelope
 
 
 def new_acceptor_with(message, cluster_id="0123456789abcdef"):
     stage = Stage(storage=JournalStorage("n1", [], is_admitted=False))
     messages = (GroupMessage(LOG, message),)
-    envelope = Envelope("demo", "n2", "acceptor", "store-of-n2", 1, 1, messages, FINGERPRINT, cluster_id=cluster_id)
+    envelope = current_envelope(
+        "demo", "n2", "acceptor", "store-of-n2", 1, 1, messages, FINGERPRINT, cluster_id=cluster_id
+    )
     stage.put_frame(CHANNELS.outgoing("n1", "n2"), CODEC.encode(envelope))
     return stage
 

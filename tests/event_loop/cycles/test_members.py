@@ -11,17 +11,16 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.groups import LOG, members_group
 from redpaxos.paxos.members import Membership, encode_members, first_members
 from redpaxos.paxos.membership.facts import ADMITTED
-from redpaxos.paxos.messages.codec import Envelope, GroupMessage
+from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, Members, StatePage, StoreMismatch
 from redpaxos.paxos.messages.wire import Accept, Decided, Heartbeat, Nack, Prepare, Promise, Query, Vote, WireMessage
 from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.storage.formats import recorded_release
 from redpaxos.paxos.storage.records import Learned, PeerStore
 from redpaxos.paxos.values import Command
 from redpaxos.storage.base import StoreMismatchError
 from redpaxos.storage.membership import ReplacedMemberError, check_members, joined_membership, latest_members
 from redpaxos.storage.memory import MemoryStorage
-from tests.event_loop.stage import CHANNELS, CODEC, MEMBERS, JournalStorage, Stage
+from tests.event_loop.stage import CHANNELS, CODEC, MEMBERS, JournalStorage, Stage, current_envelope
 
 FOUNDERS = first_members(MEMBERS)
 LATER = FOUNDERS.joined("n4", "acceptor-of-n4", 1, lost="n3")
@@ -127,13 +126,6 @@ def test_a_new_disk_keeps_the_member_id_of_its_name_until_it_is_replaced() -> No
         latest_members("n3", {"log": stores_of("n3")["log"]}, RETURNED)
 
 
-def test_a_node_reports_a_rejoined_name_only_in_frames_that_its_old_disk_cannot_misread() -> None:
-    """A release 2 node on the old disk would mistake the member id for its own."""
-    stores = stores_of("n3")
-    latest_members("n3", stores, RETURNED)
-    assert [recorded_release(store.peer_stores()) for store in stores.values()] == [3, 3]
-
-
 def test_a_node_starts_with_the_members_whose_decree_it_has_learned() -> None:
     stores = stores_of("n1", admitted("n1"))
     stores["log"].write((Learned(members_group(1), 0, Ballot(1, "n2"), decided(LATER), 1, 1, ()),), sync=True)
@@ -145,7 +137,7 @@ def test_a_node_starts_with_the_members_whose_decree_it_has_learned() -> None:
 
 def frame(members: Membership, message: WireMessage, source: str = "n2") -> tuple[str, bytes]:
     """Return a frame from a node with these members, and its channel."""
-    envelope = Envelope(
+    envelope = current_envelope(
         "demo", source, "log", f"store-of-{source}", 1, 1, (GroupMessage(LOG, message),), members.quorum.fingerprint
     )
     return CHANNELS.outgoing("everyone", source), CODEC.encode(envelope)
@@ -222,7 +214,7 @@ def receive(stage: Stage, *messages: tuple[str, str, WireMessage], store_id: str
     stage.journal.clear()
     for source, group, message in messages:
         sender = "demo", source, "log", store_id or f"store-of-{source}", 1, next(_numbers)
-        envelope = Envelope(*sender, (GroupMessage(group, message),), stage.wiring.context.quorum.fingerprint)
+        envelope = current_envelope(*sender, (GroupMessage(group, message),), stage.wiring.context.quorum.fingerprint)
         stage.put_frame(CHANNELS.outgoing("everyone", source), CODEC.encode(envelope))
     stage.drain()
     return stage.said

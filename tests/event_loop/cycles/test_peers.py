@@ -10,9 +10,10 @@ from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
-from redpaxos.paxos.membership.peers import PeerStoreMismatchError, StoreBehindError
-from redpaxos.paxos.messages.codec import Envelope, GroupMessage
+from redpaxos.paxos.membership.peers import PeerStoreMismatchError
+from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.membership import Members, RegisterStore, StoreMismatch, StoreRegistered
+from redpaxos.paxos.messages.rollback_detection import TwinFound
 from redpaxos.paxos.messages.wire import (
     Accept,
     Accepted,
@@ -27,10 +28,8 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.storage.base import StoreMismatchError
-from redpaxos.storage.membership import check_peer_stores
 from redpaxos.storage.memory import MemoryStorage
-from tests.event_loop.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage
+from tests.event_loop.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage, current_envelope
 
 BALLOT = Ballot(1, "n2")
 ACCEPTORS_FROM_N2 = CHANNELS.outgoing("acceptors", "n2")
@@ -45,7 +44,7 @@ def stage() -> Stage:
 def unknown_store_frame(incarnation: int = 1) -> bytes:
     """Return a frame of node n2 from an unknown store."""
     return CODEC.encode(
-        Envelope(
+        current_envelope(
             "demo",
             "n2",
             "log",
@@ -88,7 +87,9 @@ def test_an_acceptors_answer_counts_only_for_the_store_that_asked(stage: Stage) 
 
 def test_a_late_message_from_a_nodes_former_store_does_not_make_it_reject_itself() -> None:
     stage = Stage(ProposerLoop, "n1")
-    former = Envelope("demo", "n1", "log", "the store before", 7, 1, (GroupMessage(LOG, AskReport()),), FINGERPRINT)
+    former = current_envelope(
+        "demo", "n1", "log", "the store before", 7, 1, (GroupMessage(LOG, AskReport()),), FINGERPRINT
+    )
     stage.put_frame(CHANNELS.outgoing("n1", "n1"), CODEC.encode(former))
     stage.drain()
     assert (stage.said, stage.refused) == ([], {"stranger": 1})
@@ -123,7 +124,7 @@ def n2_frame(store: str, store_id: str, message: WireMessage, incarnation: int =
     """Return a frame of node n2 from one of two disks, each with a store of either kind."""
     messages = (GroupMessage(LOG, message),)
     return CODEC.encode(
-        Envelope("demo", "n2", store, f"{store}-{store_id}", incarnation, number, messages, FINGERPRINT)
+        current_envelope("demo", "n2", store, f"{store}-{store_id}", incarnation, number, messages, FINGERPRINT)
     )
 
 
@@ -199,7 +200,7 @@ def test_a_proposer_that_few_acceptors_reject_continues_and_logs_it_once() -> No
 def other_store_frame(source: str, message: WireMessage, number: int) -> bytes:
     """Return a node's frame from a store other than the recorded one."""
     return CODEC.encode(
-        Envelope("demo", source, "log", "another", 1, number, (GroupMessage(LOG, message),), FINGERPRINT)
+        current_envelope("demo", source, "log", "another", 1, number, (GroupMessage(LOG, message),), FINGERPRINT)
     )
 
 
@@ -258,7 +259,7 @@ def own_frame(
         stage.storage.identity, boot_count=boot_count, nonce=stage.storage.identity.nonce if nonce is None else nonce
     )
     messages = (GroupMessage(LOG, AskReport()),)
-    envelope = Envelope(
+    envelope = current_envelope(
         "demo", stage.node, "log", "store-of-" + stage.node, identity.incarnation, number, messages, FINGERPRINT
     )
     return CHANNELS.outgoing(target, stage.node), CODEC.encode(envelope)
@@ -293,45 +294,27 @@ def test_a_clone_is_detected_by_its_decisions_although_they_do_not_wake_the_acto
     stage = Stage(ProposerLoop)
     deliver = stage.transport.subscriptions[CHANNELS.incoming("learners")]
     channel, former_message = own_frame(stage, 0, 7, "learners")
-    for payload in (b"rubbish", former_message, own_frame(stage, 2, 1, "learners")[1]):
+    for payload in (b"rubbish", former_message, own_frame(stage, 1, 1, "learners")[1]):
         deliver(channel, payload)
     assert list(stage.mailbox.take(10)) == []
     with pytest.raises(PeerStoreMismatchError, match=r"the log store of node n1 is stale: .* its twin"):
         stage.drain()
 
 
-@pytest.mark.parametrize(("boot_count", "number", "nonce"), [(1, 1000, None), (2, 1, None), (1, 1, 7)])
-def test_a_message_in_a_nodes_name_that_it_never_sent_reveals_a_clone(
-    boot_count: int, number: int, nonce: int | None
-) -> None:
+def test_a_message_of_a_nodes_incarnation_that_it_never_sent_reveals_a_clone() -> None:
     stage = Stage(ProposerLoop)
-    stage.put_frame(*own_frame(stage, boot_count, number, nonce=nonce))
+    stage.put_frame(*own_frame(stage, 1, 1000))
     with pytest.raises(PeerStoreMismatchError, match=r"is stale: .* its twin"):
         stage.drain()
 
 
-def test_before_finalization_neither_a_store_nor_its_clone_is_used_again_once_both_have_sent_messages() -> None:
-    original, copy = Stage(ProposerLoop), Stage(ProposerLoop, storage=JournalStorage("n1", [], boot_count=2))
-    original.put_frame(*own_frame(original, 2, 1))
-    with pytest.raises(StoreBehindError) as found:
-        original.drain()
-    original.actor.fail(found.value)
-    last_message = original.sent[-1]
-    copy.put_frame(last_message[0], CODEC.encode(last_message[1]))
-    with pytest.raises(StoreBehindError) as copied:
-        copy.drain()
-    copy.actor.fail(copied.value)
-    for stage in (original, copy):
-        with pytest.raises(StoreMismatchError, match="is stale"):
-            check_peer_stores("n1", {"acceptor": JournalStorage("n1", []), "log": stage.storage})
-
-
-def test_a_copy_that_was_opened_less_often_learns_of_the_other_process() -> None:
+@pytest.mark.parametrize(("boot_count", "nonce"), [(1, None), (3, None), (2, 7)])
+def test_a_clone_that_is_starting_is_told_to_stop(boot_count: int, nonce: int | None) -> None:
     stage = Stage(ProposerLoop, storage=JournalStorage("n1", [], boot_count=2))
-    stage.put_frame(*own_frame(stage, 1, 1, target="n1"))
+    channel, frame = own_frame(stage, boot_count, 1, nonce=nonce)
+    stage.put_frame(channel, frame)
     stage.drain()
-    assert stage.sent[0][0] == CHANNELS.outgoing("n1", "n1")
-    assert stage.said[0] == AskReport()
+    assert stage.said == [TwinFound(CODEC.decode(frame).incarnation)]
 
 
 @pytest.mark.parametrize(
@@ -350,13 +333,13 @@ def test_a_node_with_other_members_is_rejected_because_majorities_may_not_inters
     messages = (GroupMessage(LOG, Prepare(Ballot(9, "n2"), 0)),)
     stage.put_frame(
         CHANNELS.outgoing("acceptors", "n2"),
-        CODEC.encode(Envelope("demo", "n2", "log", "store-of-n2", 1, 1, messages, other)),
+        CODEC.encode(current_envelope("demo", "n2", "log", "store-of-n2", 1, 1, messages, other)),
     )
     stage.drain()
     assert stage.said == [Members(first_members(("n1", "n2", "n3")))], "this asks n2 whether n1 missed a change"
     assert (stage.refused["other members"], stage.lines) == (1, []), "not logged, because it may pass"
     for number in range(2, 11):
-        envelope = Envelope("demo", "n2", "log", "store-of-n2", 1, number, messages, other)
+        envelope = current_envelope("demo", "n2", "log", "store-of-n2", 1, number, messages, other)
         stage.put_frame(CHANNELS.outgoing("acceptors", "n2"), CODEC.encode(envelope))
     stage.drain()
     assert "n2 has a member list that differs from n1,n2,n3" in stage.lines[-1]
@@ -385,7 +368,7 @@ def test_the_acceptor_sends_the_cluster_id_to_the_other_local_actor_on_request(r
     cluster_id = "0123456789abcdef"
     stage = Stage()
     stage.wiring.context.cluster_id.adopt(cluster_id)
-    question = Envelope("demo", "n1", "log", "log-of-n1", 1, 1, (GroupMessage(LOG, AskReport()),), FINGERPRINT)
+    question = current_envelope("demo", "n1", "log", "log-of-n1", 1, 1, (GroupMessage(LOG, AskReport()),), FINGERPRINT)
     question = replace(question, cluster_id=cluster_id if requester_has_id else "")
     channel = CHANNELS.outgoing("n1", "n1")
     stage.put_frame(channel, CODEC.encode(question))

@@ -7,7 +7,7 @@ from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.membership.peers import StoreBehindError
-from redpaxos.paxos.messages.codec import Envelope, GroupMessage
+from redpaxos.paxos.messages.codec import GroupMessage
 from redpaxos.paxos.messages.rollback_detection import (
     CheckMarks,
     FramesHeard,
@@ -22,22 +22,23 @@ from redpaxos.paxos.values import Command
 from redpaxos.storage.base import StorageError
 from redpaxos.storage.membership import BannedStoreError, check_peer_stores
 from redpaxos.storage.memory import MemoryStorage
-from tests.event_loop.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage
+from tests.event_loop.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage, current_envelope
 
 BALLOT = Ballot(1, "n2")
 MARK = Mark(1, 1, b"\0\0")
 
 
-def turned(*records, **more):
+def started(*records, **more):
     storage = JournalStorage("n1", [])
-    MemoryStorage.write(storage, (PeerStore("/release/4", ""), *records), sync=True)
-    return Stage(storage=storage, **more)
+    storage.ignored = (PeerStore,)
+    MemoryStorage.write(storage, records, sync=True)
+    return Stage(storage=storage, has_searched=False, **more)
 
 
 def play(stage, source, message, sequence=0, *, store="log", group=LOG):
     messages = (GroupMessage(group, message),)
-    envelope = Envelope(
-        "demo", source, store, f"store-of-{source}", 1, sequence, messages, FINGERPRINT, release=4, mark=MARK
+    envelope = current_envelope(
+        "demo", source, store, f"store-of-{source}", 1, sequence, messages, FINGERPRINT, mark=MARK
     )
     stage.put_frame(CHANNELS.outgoing("n1", source), CODEC.encode(envelope))
     stage.drain()
@@ -51,7 +52,7 @@ def meet(stage, source, store="log"):
 
 
 def test_a_promise_and_its_write_position_share_one_sync_and_the_reply_carries_that_position():
-    meet(stage := turned(), "n2")
+    meet(stage := started(), "n2")
     play(stage, "n2", Prepare(BALLOT, 0), 1)
     ((promised, marked),), ((_, answer),) = stage.writes, stage.sent
     assert (stage.acts, stage.storage.syncs[-1]) == (["write", "publish"], True)
@@ -59,7 +60,7 @@ def test_a_promise_and_its_write_position_share_one_sync_and_the_reply_carries_t
 
 
 def test_the_position_of_a_failed_write_is_never_announced():
-    meet(stage := turned(), "n2")
+    meet(stage := started(), "n2")
     stage.storage.fails = True
     with pytest.raises(StorageError):
         play(stage, "n2", Prepare(BALLOT, 0), 1)
@@ -69,7 +70,7 @@ def test_the_position_of_a_failed_write_is_never_announced():
 
 
 def test_the_roles_of_an_actor_that_may_be_a_clone_send_nothing():
-    stage = turned(PeerStore("n2/log", "store-of-n2"))
+    stage = started(PeerStore("n2/log", "store-of-n2"))
     stage.drain()
     for _ in range(4):
         assert {type(message) for message in stage.said} <= {LookForTwin}
@@ -82,7 +83,7 @@ def test_the_roles_of_an_actor_that_may_be_a_clone_send_nothing():
 
 
 def test_an_open_decree_discards_the_promise_of_a_store_that_another_member_knows_more_about():
-    stage, group = turned(kind=ProposerLoop), decree_group("who")
+    stage, group = started(kind=ProposerLoop), decree_group("who")
     meet(stage, "n2", "acceptor"), meet(stage, "n3", "acceptor")
     submit = Submit(commands=(Command("id", b"1"),), attempt=1, incarnation=stage.storage.identity.incarnation)
     stage.play("client-1", submit, target="n1", group=group, store="")
@@ -95,7 +96,7 @@ def test_an_open_decree_discards_the_promise_of_a_store_that_another_member_know
 
 
 def test_a_stale_store_reports_that_and_never_starts_again():
-    stage = turned()
+    stage = started()
     with pytest.raises(StoreBehindError) as found:
         play(stage, "n2", Marks((Marked("n1/acceptor/store-of-n1", (MARK,)),)))
     stage.actor.fail(found.value)
@@ -105,7 +106,7 @@ def test_a_stale_store_reports_that_and_never_starts_again():
 
 
 def test_a_stale_store_whose_disk_fails_still_stops_its_node():
-    stage = turned()
+    stage = started()
     with pytest.raises(StoreBehindError) as found:
         play(stage, "n2", Marks((Marked("n1/acceptor/store-of-n1", (MARK,)),)))
     stage.storage.fails = True
@@ -115,7 +116,7 @@ def test_a_stale_store_whose_disk_fails_still_stops_its_node():
 
 
 def test_a_sender_is_notified_when_its_sequence_numbers_go_back():
-    meet(stage := turned(), "n2")
+    meet(stage := started(), "n2")
     for sequence in (500, 3):
         play(stage, "n2", Prepare(BALLOT, 0), sequence)
     assert stage.said[-1] == FramesHeard("store-of-n2", 1, CHANNELS.outgoing("n1", "n2"), 500)
@@ -123,7 +124,7 @@ def test_a_sender_is_notified_when_its_sequence_numbers_go_back():
 
 @pytest.mark.parametrize(("sequence", "restart_count"), [(1, 0), (2, 1)])
 def test_a_node_restarts_if_a_peer_has_received_more_than_it_has_sent(sequence, restart_count):
-    stage = turned()
+    stage = started()
     play(
         stage,
         "n2",

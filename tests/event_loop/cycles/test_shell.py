@@ -10,7 +10,7 @@ from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.membership.facts import ADMITTED
-from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION, Codec, Envelope, GroupMessage
+from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION, Codec, GroupMessage
 from redpaxos.paxos.messages.membership import RegisterStore, StoreRegistered
 from redpaxos.paxos.messages.wire import (
     Accept,
@@ -35,7 +35,7 @@ from redpaxos.paxos.storage.records import Learned, Promised, Voted
 from redpaxos.paxos.values import SLOW_VALUE_BYTES, Command, value_digest
 from redpaxos.storage.base import StorageError
 from redpaxos.transport.base import TransportError
-from tests.event_loop.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage
+from tests.event_loop.stage import CHANNELS, CODEC, FINGERPRINT, JournalStorage, Stage, current_envelope
 
 BALLOT, COMPETING_BALLOT = Ballot(1, "n2"), Ballot(2, "n3")
 LARGE = encode_batch(BALLOT, (Command("id", b'"' + b"x" * 1_000_000 + b'"'),))
@@ -235,13 +235,17 @@ ACCEPTORS_FROM_N2 = CHANNELS.outgoing("acceptors", "n2")
         (b"rp\x01\x00\x90", "wire version"),
         (b"rp" + bytes((WIRE_VERSION, 1, *range(40))), "signature"),
         (bytes(FRAME_BYTES + 1), "too large"),
-        (Codec("other").encode(Envelope("other", "n2", "log", "s", 1, 1, ())), "other cluster"),
+        (Codec("other").encode(current_envelope("other", "n2", "log", "s", 1, 1, ())), "other cluster"),
         (
-            CODEC.encode(Envelope("demo", "n3", "log", "s", 1, 1, (GroupMessage(LOG, Prepare(Ballot(9, "n3"), 0)),))),
+            CODEC.encode(
+                current_envelope("demo", "n3", "log", "s", 1, 1, (GroupMessage(LOG, Prepare(Ballot(9, "n3"), 0)),))
+            ),
             "forged",
         ),
         (
-            CODEC.encode(Envelope("demo", "n2", "", "", 1, 1, (GroupMessage(LOG, Prepare(Ballot(9, "n2"), 0)),))),
+            CODEC.encode(
+                current_envelope("demo", "n2", "", "", 1, 1, (GroupMessage(LOG, Prepare(Ballot(9, "n2"), 0)),))
+            ),
             "forged",
         ),
     ],
@@ -265,7 +269,7 @@ def test_a_sender_on_a_clients_channel_is_a_client_whatever_it_sends(stage: Stag
         ("client-x:from:n2", "n2", "store-of-n2"),
         (evil, evil, "s"),
     ):
-        frame = CODEC.encode(Envelope("demo", source, "log", store, 1, 1, messages, FINGERPRINT))
+        frame = CODEC.encode(current_envelope("demo", source, "log", store, 1, 1, messages, FINGERPRINT))
         stage.put_frame(CHANNELS.outgoing("acceptors", channel), frame)
     stage.drain()
     assert (stage.refused, stage.said) == ({"forged": 3}, [])
@@ -344,7 +348,9 @@ def test_a_frame_that_arrives_twice_is_handled_once(stage: Stage) -> None:
 def test_two_actors_of_one_node_are_told_apart_by_their_stores(stage: Stage) -> None:
     for store in ("log", "acceptor"):
         frame = CODEC.encode(
-            Envelope("demo", "n2", store, f"{store}-of-n2", 1, 1, (GroupMessage(LOG, Prepare(BALLOT, 0)),), FINGERPRINT)
+            current_envelope(
+                "demo", "n2", store, f"{store}-of-n2", 1, 1, (GroupMessage(LOG, Prepare(BALLOT, 0)),), FINGERPRINT
+            )
         )
         stage.put_frame(ACCEPTORS_FROM_N2, frame)
     stage.drain()

@@ -52,7 +52,9 @@ class TimerLoop(EventLoop):
 @pytest.fixture
 def stage() -> Stage:
     """Return a stage with a TimerLoop."""
-    return Stage(TimerLoop)
+    stage = Stage(TimerLoop)
+    stage.timers.waiting.clear()  # The rollback detector has started one.
+    return stage
 
 
 def expired(stage: Stage) -> list[str]:

@@ -44,12 +44,15 @@ def test_a_slot_without_a_majority_is_reported_from_ten_seconds_until_it_is_chos
 
 def test_a_busy_log_that_advances_without_one_acceptor_is_not_stalled():
     stage = leading()
+    # Until the first slot has set the log's version, the leader proposes no other.
+    propose(stage, "first")
+    reply(stage, Accepted(BALLOT, 0, 0))
     for name in "abcd":
         propose(stage, name)
-    for slot in range(3):
+    for slot in range(1, 4):
         assert stalled_slot_after(stage, 6) is None
         reply(stage, Accepted(BALLOT, slot, slot))
-    assert stalled_slot_after(stage, 11) == 3
+    assert stalled_slot_after(stage, 11) == 4
 
 
 def test_a_lost_quorum_is_not_reported_as_a_stall():

@@ -10,6 +10,7 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.wire import Accept, FindLeader, LeaderInfo
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.paxos.values import Upgrade
 from redpaxos.transport.marks import as_mark
 from tests.event_loop.leading_stage import leading
 from tests.event_loop.stage import CHANNELS, Stage
@@ -44,9 +45,8 @@ def test_other_requests_are_answered_in_the_first_cycle_of_a_burst() -> None:
     stage.put("client", FindLeader(), target="proposers", store="")
     stage.actor.run()
     assert [type(message) for message in stage.said].count(LeaderInfo) == 1
-    assert (
-        sum(len(decode_batch(message.value).actions) for message in stage.said if isinstance(message, Accept)) <= 1000
-    )
+    batches = [decode_batch(message.value) for message in stage.said if isinstance(message, Accept)]
+    assert 0 < sum(type(action) is not Upgrade for batch in batches for action in batch.actions) <= 1000
 
 
 def test_the_leader_proposes_a_burst_in_batches_and_in_order() -> None:
@@ -60,7 +60,8 @@ def test_the_leader_proposes_a_burst_in_batches_and_in_order() -> None:
         if isinstance(message, Accept)
         for action in decode_batch(message.value).actions
     ]
-    assert [getattr(action, "id", "") for action in actions] == [f"id-{number}" for number in range(700)]
+    assert type(actions[0]) is Upgrade
+    assert [action.id for action in actions[1:]] == [f"id-{number}" for number in range(700)]
 
 
 def test_each_excess_proposal_is_rejected_by_id_and_counted_and_the_overload_is_logged_once() -> None:
