@@ -141,7 +141,7 @@ def stats_of(transport: Transport) -> TransportStats | None:
 
 
 def limit_of(transport: Transport) -> int:
-    """Return the `max_payload_bytes` that a plug-in currently declares, or 0."""
+    """Return the `max_payload_bytes` that a custom transport currently declares, or 0."""
     declared_limit = _built_in_method(transport, "declared_limit")
     return declared_limit() if declared_limit else 0
 

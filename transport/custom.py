@@ -7,8 +7,6 @@ that deliveries happen one at a time and stop at close().
 import inspect
 import logging
 import math
-import re
-import sys
 import threading
 import time
 from collections import deque
@@ -24,7 +22,6 @@ from redpaxos.transport.base import (
     TransportClosedError,
     TransportError,
     TransportUrlError,
-    limit_of,
 )
 from redpaxos.transport.channel_names import decode_name, matches
 from redpaxos.transport.pieces import MIN_LIMIT_BYTES, Joiner, can_split, split
@@ -36,7 +33,6 @@ _thread = threading.local()
 # The minimum interval between logged errors. If a broker rejects only some channels, failures alternate with successes.
 _LOG_PAUSE_SECONDS = 60.0
 _PARAMETERS = {"subscribe": ("channel", "deliver"), "publish": ("channel", "payload"), "close": ()}
-_PLUGIN_MODULE = re.compile(r"redpaxos_[a-z][a-z0-9]*")
 
 
 class PubSub(Protocol):
@@ -49,8 +45,7 @@ class PubSub(Protocol):
     A channel name has about 30 characters, plus the names of the cluster and of two nodes or clients, or a reply name.
 
     If the broker limits the size of a payload, set `max_payload_bytes`, at least 1024, in the class or its constructor.
-    Also raise in `publish` for a larger payload: a frame is split only after that. The class `Transport` of a module
-    `redpaxos_NAME`, and its subclasses, need not raise, because their frames are split beforehand.
+    Larger frames then travel in pieces. A JSON message cannot be split, so raise in `publish` if it is too large.
 
     redpaxos makes one call at a time, and none after `close`. `deliver` may call `publish` and `close`, which then must
     not wait for the delivering thread.
@@ -125,17 +120,6 @@ def _declared_limit(transport: object) -> int:
     return limit if isinstance(limit, int) and limit >= MIN_LIMIT_BYTES else 0
 
 
-def _is_plugin(transport: object) -> bool:
-    """Return whether this is an instance of some `redpaxos_NAME.Transport`, wherever that class is defined."""
-    modules = [module for name, module in sys.modules.copy().items() if _PLUGIN_MODULE.fullmatch(name)]
-    return any(getattr(module, "Transport", None) in type(transport).__mro__ for module in modules)
-
-
-def possible_limit_of(transport: Transport) -> int:
-    """Return the size above which a transport may reject a payload, or 0, whether or not it is a plug-in."""
-    return transport.limit_bytes if isinstance(transport, _Completed) else limit_of(transport)
-
-
 def method_faults(transport: object, *, is_unbound: bool = False) -> Iterator[str]:
     """Yield what is wrong with each of the three methods. With `is_unbound`, `transport` is their class."""
     for name, parameters in _PARAMETERS.items():
@@ -165,10 +149,7 @@ class _Completed:
 
     def __init__(self, transport: PubSub) -> None:
         self._transport = transport
-        self.limit_bytes = _declared_limit(transport)
-        # Any other class may predate 0.12, and carry larger payloads to peers that cannot join pieces.
-        self._is_limit_certain = bool(self.limit_bytes) and _is_plugin(transport)
-        self._is_excess_logged = False
+        self._limit_bytes = _declared_limit(transport)
         self._joiner = Joiner()
         # Two locks, because a subscribe() may wait for the thread that delivers.
         self._calling = threading.RLock()
@@ -184,34 +165,13 @@ class _Completed:
     def publish(self, channel: str, payload: bytes) -> None:
         with self._call("publish"):
             # What cannot be split is passed on whole, because the PubSub may have its own way to send it.
-            if not (0 < self.limit_bytes < len(payload) and can_split(channel, payload)):
-                self._transport.publish(channel, payload)
-            elif self._is_limit_certain or not self._offer_whole(channel, payload):
-                for piece in split(payload, self.limit_bytes):
-                    self._transport.publish(channel, piece)
-
-    def _offer_whole(self, channel: str, payload: bytes) -> bool:
-        """Publish a frame above the limit, and return whether the PubSub accepted it.
-
-        A rejection is not remembered, because an outage looks the same.
-        """
-        try:
-            self._transport.publish(channel, payload)
-        except Exception:
-            return False
-        if not self._is_excess_logged:
-            self._is_excess_logged = True
-            _log.warning(
-                "%s.publish accepted %d bytes, above its max_payload_bytes: "
-                "if the broker drops such a payload, raise in publish, and it will be sent in pieces",
-                type(self._transport).__name__,
-                len(payload),
-            )
-        return True
+            needs_pieces = 0 < self._limit_bytes < len(payload) and can_split(channel, payload)
+            for piece in split(payload, self._limit_bytes) if needs_pieces else (payload,):
+                self._transport.publish(channel, piece)
 
     def declared_limit(self) -> int:
-        """Return the PubSub's `max_payload_bytes` if it is a plug-in, or 0."""
-        return self.limit_bytes if self._is_limit_certain else 0
+        """Return the PubSub's `max_payload_bytes`, or 0."""
+        return self._limit_bytes
 
     def publish_together(self, frames: Sequence[tuple[str, bytes]]) -> None:
         """Publish each payload, even after a failure, and then raise the last error."""

@@ -12,8 +12,8 @@ import pytest
 from redpaxos.channels.names import Channels
 from redpaxos.testing.deadlines import interrupted_after, run_within
 from redpaxos.testing.inbox import DEADLINE_SECONDS, Inbox
-from redpaxos.transport.base import Transport, TransportClosedError, TransportError
-from redpaxos.transport.custom import OwnTransport, open_own, possible_limit_of
+from redpaxos.transport.base import Transport, TransportClosedError, TransportError, limit_of
+from redpaxos.transport.custom import OwnTransport, open_own
 from redpaxos.transport.pieces import LARGE_FRAME_BYTES
 
 MakeTransport = Callable[[], Transport]
@@ -25,7 +25,7 @@ _PAYLOADS = [b"", b"\x00", b"\r\n", b"*3\r\n$7\r\nmessage\r\n", bytes(range(256)
 
 def _payloads_for(transport: Transport) -> list[bytes]:
     """Return the test payloads, shortened to the transport's declared limit."""
-    return [payload[: possible_limit_of(transport) or None] for payload in _PAYLOADS]
+    return [payload[: limit_of(transport) or None] for payload in _PAYLOADS]
 
 
 def _with_deadlines(tests: _Class) -> _Class:
@@ -78,10 +78,7 @@ class TransportContract:
         sender = make()
         receiver.subscribe(channels.incoming("n2"), inbox.deliver)
         payload = Random(0).randbytes(LARGE_FRAME_BYTES)  # Compression must not hide a limit.
-        advice = (
-            "set the transport's max_payload_bytes to the largest payload that its broker carries, "
-            "and raise in publish() for a larger one, unless the class is redpaxos_NAME.Transport"
-        )
+        advice = "set the transport's max_payload_bytes to the largest payload that its broker carries"
         try:
             with interrupted_after(2 * DEADLINE_SECONDS):
                 sender.publish(channels.outgoing("n2", "n1"), payload)
