@@ -36,7 +36,6 @@ def fill(cluster, **settings):
         cluster.settle(client)
         # Two acceptors are enough to choose a value. The third does not vote until it is admitted.
         eventually(lambda: sum(report.get("admitted", False) for report in client.status()) == len(MEMBERS))
-        eventually(lambda: all(report["cluster_release"] >= 7 for report in client.status()))
         client.propose(OLD, id="old", timeout=20)
         for value in LATER:
             client.propose(value, timeout=20)

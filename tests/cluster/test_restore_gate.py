@@ -70,7 +70,7 @@ def require_closed(client, publish):
         # The outcome of a write is unknown if its timeout ends while an attempt is in flight.
         assert isinstance(error, NotDoneError | OutcomeUnknownError), errors
         assert "a backup is being restored" in str(error), errors
-    assert isinstance(errors[-1], RejectedError), "earlier releases raised RejectedError"
+    assert isinstance(errors[-1], RejectedError)
     assert "to abandon it" in Health(client.status()).line
 
 

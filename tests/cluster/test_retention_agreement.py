@@ -20,12 +20,10 @@ def run(cluster, *words):
     return done.stdout + done.stderr
 
 
-def start(cluster, *nodes, retention_entries=0, max_cluster_version=None, options=(), **more):
+def start(cluster, *nodes, retention_entries=0, options=(), **more):
     """Start nodes with a configuration file of their own."""
     # The tests choose the leader, which must stay the leader through a stall.
     lines = ["[settings]", "election_timeout_seconds = 5", f"retention_entries = {retention_entries}"]
-    if max_cluster_version:
-        lines.append(f"max_cluster_version = {max_cluster_version}")
     file = cluster.directory / f"{'-'.join(nodes)}.toml"
     file.write_text("\n".join(lines))
     cluster.start(*nodes, options=("--config", str(file), *options), **more)
@@ -49,11 +47,10 @@ def await_trim(client):
     eventually(lambda: client.first_revision() == last - 9, DEADLINE_SECONDS)
 
 
-@pytest.mark.parametrize("version", [None, 7], ids=["finalized", "not finalized"])
-def test_a_limit_on_one_node_is_reported_and_applies_only_once_most_nodes_have_it(redis_server, tmp_path, version):
+def test_a_limit_on_one_node_is_reported_and_applies_only_once_most_nodes_have_it(redis_server, tmp_path):
     with Cluster(redis_server, tmp_path) as cluster, cluster.client() as client:
-        start(cluster, "n1", "n2", max_cluster_version=version)
-        start(cluster, "n3", retention_entries=10, max_cluster_version=version)
+        start(cluster, "n1", "n2")
+        start(cluster, "n3", retention_entries=10)
         cluster.settle(client)
         client.propose_many(range(100))
         difference = "retention_entries is 0 on n1, n2 and 10 on n3"
@@ -64,7 +61,7 @@ def test_a_limit_on_one_node_is_reported_and_applies_only_once_most_nodes_have_i
         await_log(cluster, "n3", HELD_BACK)
         assert client.first_revision() == 1
         cluster.terminate("n2")
-        start(cluster, "n2", retention_entries=10, max_cluster_version=version)
+        start(cluster, "n2", retention_entries=10)
         lead(cluster, client, "n3")
         await_trim(client)
         assert any("because retention_entries is 10 on" in cluster.log(node).read_text() for node in ("n2", "n3"))

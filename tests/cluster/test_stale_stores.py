@@ -13,7 +13,7 @@ pytestmark = [pytest.mark.server, pytest.mark.processes]
 
 
 def start(cluster, client):
-    """Start the members, and wait until each has finalized release 4."""
+    """Start the members, and wait until both event loops of each report."""
     cluster.start_and_settle(client)
     eventually(lambda: [report["cluster_release"] for report in client.status()] == [RELEASE] * 6)
 
@@ -109,10 +109,9 @@ def test_a_start_finishes_setting_aside_a_store_after_a_crash_and_does_not_boots
 
 
 @pytest.mark.slow
-def test_a_log_store_that_has_forgotten_a_ballot_is_set_aside_even_before_finalization(cluster):
+def test_a_log_store_that_has_forgotten_a_ballot_is_set_aside(cluster):
     """Starts a node four times."""
     with Cluster(cluster.server, cluster.directory, ("n1",), cluster.name) as alone, alone.client() as client:
-        alone.configure(max_cluster_version=3)
         directory, copy = alone.directory / "n1", alone.directory / "copy"
         for _ in range(3):
             alone.start_and_settle(client)
