@@ -123,3 +123,28 @@ def test_the_previous_release_reopens_every_directory_while_the_cluster_version_
         load.require_nothing_lost(cluster)
         assert old("lock.holds(timeout=20)")
         assert not cluster.ended()
+
+
+def test_a_node_of_this_release_raises_a_cluster_that_the_previous_one_runs_at_an_old_version(
+    redis_server, tmp_path, previous_release
+):
+    """Only n3 holds the version back. n2 stays on the previous release, follows n1 to the new version, and leads."""
+    with Cluster(redis_server, tmp_path, name="held") as cluster, cluster.client() as client:
+        cluster.start("n1", "n2", release=previous_release)
+        (held := tmp_path / "held.toml").write_text("[settings]\nmax_cluster_version = 9\n")
+        cluster.start("n3", release=previous_release, options=("--config", str(held)))
+        with previous_release.client(cluster) as old:
+            assert old("client.propose('tea', stream='order/1', timeout=60).version") == 1
+            old("client.kv.put('colour', 'blue', timeout=60).revision")
+            await_cluster_version(client, 9)
+            assert cluster.terminate("n1") == 0
+            cluster.start("n1")
+            eventually(lambda: "node n3 supports only version 0.9: upgrade it" in cluster.log("n1").read_text())
+            eventually(lambda: client.transfer_lead("n2"))
+            client.propose("milk", stream="order/1", headers={"trace": "t"}, timeout=60)
+            assert old("client.kv.get('colour', timeout=60).value") == b"blue"
+        cluster.kill("n3")
+        cluster.start("n3")
+        await_cluster_version(client, RELEASE)
+        logs = [[(entry.value, dict(entry.headers)) for entry in log] for log in cluster.logs(client)]
+        assert logs == [[("tea", {}), ("milk", {"trace": "t"})]] * 3
