@@ -101,7 +101,7 @@ LATER_TABLES = {
         "pieces": "CREATE TABLE pieces (key INTEGER PRIMARY KEY, content BLOB)",
     },
 }
-"""The tables that are added when the cluster finalizes each release. A new store has the tables of release 1."""
+"""The tables that each release adds. A store is created with those of release 1, and raised when its node starts."""
 
 ROWID_TABLES = {
     name: (TABLES | LATER_TABLES[6])[name].removesuffix(" WITHOUT ROWID") for name in ("voted", "learned", "slot_ids")
