@@ -53,8 +53,6 @@ class Shop:
 
 def run(machine, name, *args, **kwargs):
     method = methods_of(Shop)[name]
-    encoded = (machine.query if method.is_read else machine.execute)(
-        method.with_defaults(method.encode(*args, **kwargs))
-    )
+    encoded = (machine.query if method.is_read else machine.execute)(method.encode(*args, **kwargs))
     answer = msgspec.msgpack.decode(encoded, type=Answer)
     return method.result.decode(answer) if isinstance(answer, bytes) else answer

@@ -10,6 +10,7 @@ from msgspec.msgpack import decode
 
 from redpaxos.classes.replicated import Answer, asking_for_details, methods_of
 from redpaxos.classes.wrapping import as_machine
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.classes.classes import Host
 
 MORNING = datetime(2030, 1, 1, 9, tzinfo=timezone(timedelta(hours=3)))
@@ -111,7 +112,7 @@ def hours(host):
 def test_a_converted_class_keeps_utc_until_it_opts_in():
     machine = as_machine("mine", Diary())
     machine.execute(methods_of(Diary)["note"].encode(MORNING))
-    machine.turn_to(5)
+    machine.turn_to(RELEASE)
     machine.apply(machine.converter()(), is_conversion=True)
     host = Host(Diary, machine)
     assert hours(host) == hours(host.restarted()) == (6, 6)

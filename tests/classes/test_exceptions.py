@@ -97,7 +97,7 @@ def test_arguments_that_cannot_be_sent_become_the_message():
     assert arrived(original).args == (str(original),)
 
 
-def test_a_node_of_release_4_sends_only_the_name_and_the_text():
+def test_a_replica_that_runs_the_call_sends_only_the_name_and_the_text():
     copy = arrived(BookedError("12", until=date(2030, 1, 1)), has_details=False)
     assert isinstance(copy, BookedError)
     assert repr(copy) == "BookedError('12 is booked')"

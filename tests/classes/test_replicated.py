@@ -127,7 +127,7 @@ def test_a_later_version_adds_fields_and_arguments(shop):
 
     run(shop, "add", "a", "x")
     later = restored(shop, Later)
-    assert (later.digest(), run(later, "names")) == (shop.digest(), ["new", "7", "a"])
+    assert (later.digest(), run(later, "names", "")) == (shop.digest(), ["new", "7", "a"])
     with pytest.raises(TypeError, match="field 'visits' needs an annotation"):
         restored(later)
 

@@ -101,9 +101,9 @@ def test_a_method_gets_the_zone_and_only_a_caller_that_asks_for_details_gets_it_
 
 def test_a_replica_that_runs_the_call_gets_utc_as_its_peers_of_release_4_do():
     note = methods_of(Diary)["note"]
-    command = note.with_defaults(asking_for_details(note.encode(BERLIN)))
+    command = asking_for_details(note.encode(BERLIN))
     _, arguments, *_ = decode(command)
-    assert {name: decode(encoded) for name, encoded in arguments.items()} == {"at": IN_UTC, "until": IN_UTC}
+    assert {name: decode(encoded) for name, encoded in arguments.items()} == {"at": IN_UTC}
     diary = Diary()
     ReplicatedClass(diary).execute(command)
     assert repr(diary.last) == repr(IN_UTC)

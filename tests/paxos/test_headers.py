@@ -12,28 +12,20 @@ from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.headers import HEADERS_BYTES, bare, headers_of, with_headers
 from redpaxos.paxos.messages.codec import GroupMessage
-from redpaxos.paxos.messages.detached import attached, detached
+from redpaxos.paxos.messages.detached import attached
 from redpaxos.paxos.messages.local import Propose
 from redpaxos.paxos.messages.wire import FindLeader, LogPage, OutcomeKind, SubmitAppend
 from redpaxos.paxos.published.announcements import chosen_text, chosen_texts
 from redpaxos.paxos.published.parsing import parse_plain, parse_request
-from redpaxos.paxos.releases import HEADERS_RELEASE
 from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.values import ERASED, Append, Command, Entry, Trim, Upgrade
+from redpaxos.paxos.values import ERASED, Append, Command, Entry, Trim
 from tests.paxos.requests.append_leader import Leader
 
 FIRST = {"try": "1"}
 SECOND = {"try": "2"}
 LARGEST = {"a": "x" * (HEADERS_BYTES - len('{"a":""}'))}
 TOO_LARGE = {"ab": LARGEST["a"]}
-
-
-def leader_of(release=HEADERS_RELEASE):
-    node = Leader()
-    node.receive(Propose((Upgrade(release),)))
-    node.context.releases.cluster = release
-    return node
 
 
 def encoded(**request):
@@ -57,7 +49,7 @@ def test_invalid_headers_are_refused_by_name(headers):
 )
 def test_an_invalid_published_request_is_refused_by_both_parsers(fields):
     payload = encoded(**{"id": "a", "value": 1, "headers": FIRST} | fields)
-    assert parse_plain([payload], 100_000, HEADERS_RELEASE) is None
+    assert parse_plain([payload], 100_000) is None
     with pytest.raises(MalformedError, match="headers"):
         parse_request(payload)
 
@@ -65,7 +57,7 @@ def test_an_invalid_published_request_is_refused_by_both_parsers(fields):
 def test_a_burst_with_headers_takes_the_fast_parser():
     payloads = [encoded(id="a", value=1, headers=FIRST, stream="s"), encoded(id="b", value=2)]
     commands = tuple(parse_request(each).command for each in payloads)
-    assert parse_plain(payloads, 1000, HEADERS_RELEASE).commands == commands
+    assert parse_plain(payloads, 1000).commands == commands
 
 
 _TEXT = st.text('a<{}\n"\\é\x00', max_size=4)
@@ -79,7 +71,7 @@ _HEADERS = _MAPPINGS | st.recursive(
 def test_both_parsers_agree_on_any_headers_and_accept_only_what_readers_can_decode(headers, place, noise):
     payload = encoded(headers=headers, id="a", value=1)
     payload = payload[:place] + noise + payload[place:]
-    fast = parse_plain([payload], 1000, HEADERS_RELEASE)
+    fast = parse_plain([payload], 1000)
     try:
         command = parse_request(payload).command
     except MalformedError:
@@ -93,7 +85,7 @@ def test_both_parsers_agree_on_any_headers_and_accept_only_what_readers_can_deco
 
 @pytest.mark.parametrize("stored", [b"<{}\n1", b'<{"a":1}\n1', b'<{"a":"b"}', b'<{"a":"b"}\n<erased>', b"<{\xff\n1"])
 def test_a_leader_refuses_a_malformed_stored_value(stored):
-    assert leader_of().submit(Append("a", (stored,))).kind is OutcomeKind.REJECTED
+    assert Leader().submit(Append("a", (stored,))).kind is OutcomeKind.REJECTED
 
 
 def test_headers_count_against_the_size_limit_and_are_refused_by_default():
@@ -102,25 +94,15 @@ def test_headers_count_against_the_size_limit_and_are_refused_by_default():
     assert rejection_reason(command, Settings())
 
 
-def test_headers_wait_for_finalization():
-    payload = encoded(id="a", value=1, headers=FIRST)
-    assert parse_plain([payload], 1000, HEADERS_RELEASE - 1) is None
-    with pytest.raises(MalformedError, match='unknown: "headers" needs release 11'):
-        parse_request(payload, HEADERS_RELEASE - 1)
-    assert parse_request(encoded(value=1, stream="s"), HEADERS_RELEASE - 1).command.parts
-    outcome = leader_of(HEADERS_RELEASE - 1).submit(Append("a", with_headers([b"1"], FIRST)))
-    assert (outcome.kind, outcome.reason) == (OutcomeKind.REDIRECT, "the upgrade is not finalized")
-
-
 def test_a_published_retry_gets_the_first_headers():
-    leader = leader_of()
+    leader = Leader()
     (first,) = leader.publish({"id": "a", "value": 1, "headers": FIRST})
     assert (first["value"], first["headers"]) == (1, FIRST)
     assert leader.publish({"id": "a", "value": 1, "headers": SECOND}) == [first | {"repeated": True}]
 
 
 def test_the_retry_of_a_partly_trimmed_batch_gets_only_the_headers_that_remain():
-    leader = leader_of()
+    leader = Leader()
     leader.submit(Append("a", with_headers([b"1", b"2"], FIRST), True))
     leader.receive(Propose((Trim(2, 1),)))
     outcome = leader.submit(Append("a", with_headers([b"1", b"2"], SECOND), True))
@@ -134,24 +116,24 @@ def test_a_page_and_a_single_announcement_have_the_same_text():
     assert chosen_texts(LOG, ENTRIES) == [chosen_text(LOG, each) for each in ENTRIES]
 
 
-def test_an_old_frame_has_plain_values_and_still_carries_the_headers():
-    page = GroupMessage(LOG, LogPage(7, ENTRIES, 4))
-    assert [entry.value for entry in detached(page).message.entries] == [b"1", b"2", ERASED]
-    assert attached(detached(page)) == page
-    other = GroupMessage(LOG, FindLeader())
-    assert attached(detached(other)) is other
-
-
 @pytest.mark.parametrize("condition", [{}, {"if_last_revision": 1}])
 def test_a_retry_with_other_headers_joins_the_pending_proposal(condition):
-    leader = leader_of()
+    leader = Leader()
     request = {"id": "a", "value": 1} | condition
     answers = leader.publish(request | {"headers": FIRST}, {"id": "b", "value": 2}, request | {"headers": SECOND})
     assert [("reason" in each) for each in answers if each["id"] == "a"] == [bool(condition)]
 
 
 def test_a_clients_retry_with_other_headers_is_not_told_that_a_pending_append_is_not_done():
-    leader = leader_of()
+    leader = Leader()
     for client, headers in (("first", FIRST), ("second", SECOND)):
         request = SubmitAppend(Append("a", with_headers([b"1"], headers), if_last_revision=0), 1, 1)
         assert client not in [send.target for send in leader.roles.handle(client, request).send]
+
+
+def test_headers_that_a_node_sends_apart_return_to_their_entries():
+    entries = tuple(Entry(1, 0, ZERO, "", value) for value in (b"1", b"2", ERASED))
+    apart = LogPage(7, entries, 4, headers=(b'{"try":"1"}', b"", b""))
+    assert attached(GroupMessage(LOG, apart)) == GroupMessage(LOG, LogPage(7, ENTRIES, 4))
+    other = GroupMessage(LOG, FindLeader())
+    assert attached(other) is other

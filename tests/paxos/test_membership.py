@@ -114,15 +114,6 @@ def test_a_member_is_removed_unless_it_is_the_last_one_or_unknown() -> None:
             members.without("n4", 1)
 
 
-def test_only_removals_and_names_that_return_need_release_3() -> None:
-    changes = (
-        FOUNDERS.joined("n4", "store", 1, lost="n3"),
-        FOUNDERS.joined("n3", "store", 1, lost="n3"),
-        FOUNDERS.without("n3", 1),
-    )
-    assert [members.needed_release for members in changes] == [1, 3, 3]
-
-
 def test_a_decree_changes_the_members_only_under_their_own_number() -> None:
     members = FOUNDERS.without("n3", 2)
     assert [successor(FOUNDERS, number, encode_members(members)) for number in (1, 2)] == [None, members]

@@ -11,8 +11,9 @@ from redpaxos.config.options import read_config
 from redpaxos.node.config import changed_settings
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.messages.codec import FRAME_BYTES
-from redpaxos.paxos.settings import EXTENDED_NAMES, SETTING_NAMES, Settings, batch_limit, settings_from
+from redpaxos.paxos.settings import Settings, batch_limit
 
+SETTING_NAMES = Settings.__struct_fields__
 UNLIMITED_BY_ZERO = ("retention_entries", "retention_bytes", "retention_days", "duplicate_window_days", "scrub_seconds")
 NUMBERS = [name for name in SETTING_NAMES if name != "quorum_first"]
 
@@ -26,16 +27,8 @@ def test_the_defaults_work_together() -> None:
     [(name, value) for name in NUMBERS for value in (0, -1, math.nan) if value or name not in UNLIMITED_BY_ZERO],
 )
 def test_a_setting_that_is_not_above_zero_is_refused_by_its_name(name: str, value: float) -> None:
-    with pytest.raises(ConfigurationError, match=rf"^{name}( or its alias \w+)? must be above 0, found {value}"):
+    with pytest.raises(ConfigurationError, match=rf"^{name} must be above 0, found {value}"):
         msgspec.structs.replace(Settings(), **{name: value}).checked()
-
-
-@pytest.mark.parametrize(
-    ("alias", "value"), [("kept_entry_count", -1), ("patience_seconds", 1e9), ("highest_release", 1000)]
-)
-def test_an_error_names_the_alias_that_the_user_wrote(alias: str, value: float) -> None:
-    with pytest.raises(ConfigurationError, match=f" or its alias {alias} must be"):
-        Settings(**{alias: value}).checked()
 
 
 def test_proposals_may_always_go_to_all() -> None:
@@ -54,7 +47,7 @@ def test_an_election_that_starts_before_the_second_heartbeat_is_refused() -> Non
 @pytest.mark.parametrize("name", [name for name in SETTING_NAMES if name.endswith("_seconds")])
 @pytest.mark.parametrize("value", [math.inf, 1e300, 86_401])
 def test_a_time_of_more_than_a_day_is_refused_by_its_name(name: str, value: float) -> None:
-    with pytest.raises(ConfigurationError, match=rf"^{name}( or its alias \w+)? must be at most 86400, found"):
+    with pytest.raises(ConfigurationError, match=rf"^{name} must be at most 86400, found"):
         msgspec.structs.replace(Settings(), **{name: value}).checked()
 
 
@@ -81,26 +74,13 @@ def test_a_time_of_a_whole_day_is_accepted() -> None:
 def test_the_error_for_an_unknown_key_lists_only_settings(tmp_path: Path) -> None:
     path = tmp_path / "config.toml"
     path.write_text("[settings]\nheartbeat = 1")
-    with pytest.raises(ConfigurationError, match=f"the keys are {', '.join(SETTING_NAMES + EXTENDED_NAMES)}$"):
+    with pytest.raises(ConfigurationError, match=f"the keys are {', '.join(SETTING_NAMES)}$"):
         read_config(path)
 
 
-@pytest.mark.parametrize("value", [0, -1, math.nan, math.inf, 86_401])
-def test_a_newer_setting_has_the_same_bounds(value: float) -> None:
-    with pytest.raises(ConfigurationError, match=r"^hung_actor_seconds must be"):
-        settings_from({"hung_actor_seconds": value}).checked()
-
-
-def test_a_newer_setting_survives_the_file_a_change_and_a_pickle(tmp_path: Path) -> None:
+def test_a_setting_survives_the_file_a_change_and_a_pickle(tmp_path: Path) -> None:
     path = tmp_path / "config.toml"
     path.write_text('[settings]\nhung_actor_seconds = "3s"')
-    settings = changed_settings(read_config(path).settings, {"kept_entry_count": 4})
+    settings = changed_settings(read_config(path).settings, {"retention_entries": 4})
     loaded = pickle.loads(pickle.dumps(settings))  # noqa: S301
     assert (loaded.hung_actor_seconds, loaded.retention_entries) == (3, 4)
-
-
-def test_the_fields_of_a_subclass_directly_follow_those_of_release_10() -> None:
-    class Regional(Settings, frozen=True):
-        region: str = ""
-
-    assert Regional.__match_args__[-2:] == ("original_values", "region")

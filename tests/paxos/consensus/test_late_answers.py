@@ -12,7 +12,6 @@ from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Expired, StartCampaign
 from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, Probe, ProbeReply, Vote, VotesPage
-from redpaxos.paxos.releases import LINK_PROBE_RELEASE
 from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, started
 from tests.paxos.consensus.proposers import leading
 
@@ -35,13 +34,7 @@ def proposer(time):
 @pytest.fixture
 def learner(time):
     """A learner that has asked the leader for a page at the time 0."""
-    return waiting_learner(time, LINK_PROBE_RELEASE)
-
-
-def waiting_learner(time, release):
-    node = context("n9", time=time)
-    node.releases.turn_to(release)
-    learner = CatchingUpLearner(LOG, node, empty_store("n9"))
+    learner = CatchingUpLearner(LOG, context("n9", time=time), empty_store("n9"))
     learner.handle("p1", Heartbeat(FIRST, 9000))
     assert asked(learner) == ["p1"]
     return learner
@@ -114,12 +107,6 @@ def test_the_reply_to_a_probe_adds_no_source_of_pages(learner, time):
     time.milliseconds = 60
     learner.handle("a1", replace(reply_to(probe_of(learner)), chosen_through=9000))
     assert [asked(learner) for _ in range(3)] == [[ACCEPTORS], ["p1"], [ACCEPTORS]]
-
-
-def test_a_learner_waits_for_no_probe_while_older_learners_may_ignore_it(time):
-    learner = waiting_learner(time, LINK_PROBE_RELEASE - 1)
-    time.milliseconds = 900
-    assert [asked(learner) for _ in range(2)] == [[ACCEPTORS], ["p1"]]
 
 
 def test_sources_get_every_probe_and_other_learners_some_so_that_catch_up_needs_no_acceptor(learner, time):

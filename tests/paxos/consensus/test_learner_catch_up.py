@@ -6,12 +6,13 @@ from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, NEXT_PAGE, CatchingUpLearner
 from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, Send, StartTimer, sending, sending_local
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Expired, Proposed, SlotsSkipped
+from redpaxos.paxos.messages.local import Chosen, Expired, Proposed, SlotsSkipped, Trimmed
 from redpaxos.paxos.messages.replicas import SnapshotPage, SnapshotSaved
 from redpaxos.paxos.messages.wire import Accepted, AskChosen, AskVotes, ChosenPage, Decided, Heartbeat, Vote, VotesPage
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.records import Learned, Truncated
 from tests.helpers.node_context import BLUE, FIRST, SETTINGS, batch, context, empty_store
+from tests.paxos.replica.stored_slots import numbered_page
 
 VALUE = batch(BLUE)
 WAIT = Effects(timers=(StartTimer(CATCH_UP, SETTINGS.fetch_backoff_seconds, SETTINGS.fetch_backoff_seconds),))
@@ -344,16 +345,17 @@ def test_a_learner_without_state_skips_truncated_slots() -> None:
     learner = CatchingUpLearner(LOG, context("n9"), empty_store("n9"), skips_truncated=True)
     learner.handle("p1", Decided(FIRST, 1, VALUE))
     learner.handle("p1", Decided(FIRST, 4, VALUE))
-    effects = learner.handle("n8", ChosenPage(0, ((FIRST, VALUE),), 9, ((0, 2), (3, 4))))
+    page = numbered_page(0, (VALUE,), 9, ((0, 2), (3, 4)))
+    effects = learner.handle("n8", page)
     assert effects.persist == (Truncated(LOG, 4),)
-    assert effects.send_local == (SlotsSkipped(2), Chosen(2, FIRST, VALUE), SlotsSkipped(4), Chosen(4, FIRST, VALUE))
-    assert learner.next_slot == 5
+    numbered = Chosen(2, FIRST, VALUE, numbering=page.numberings[0])
+    horizon = page.horizon
+    assert effects.send_local == (Trimmed(horizon), SlotsSkipped(2, horizon), numbered, SlotsSkipped(4, horizon))
+    assert learner.next_slot == 4, "only a page says which revisions slot 4 has"
 
 
 def test_a_learner_that_gets_no_numbering_offers_the_value_once_it_knows_that_it_is_chosen() -> None:
-    upgraded = context("n9")
-    upgraded.releases.cluster = 9
-    learner = CatchingUpLearner(LOG, upgraded, empty_store("n9"), skips_truncated=True)
+    learner = CatchingUpLearner(LOG, context("n9"), empty_store("n9"), skips_truncated=True)
 
     def offers():
         sends = [send for _ in range(4) for send in learner.handle("n9", Expired(CATCH_UP)).send]
@@ -375,9 +377,9 @@ def test_a_long_copy_without_state_is_truncated_as_far_as_its_source(
     is_without_state: bool, reporter: str, ends: list[int]
 ) -> None:
     learner = CatchingUpLearner(LOG, context("n9"), empty_store("n9"), skips_truncated=is_without_state)
-    learner.handle(reporter, SnapshotSaved(20, 0, own_truncated_end=8))
-    values = ((FIRST, bytes(3_000_000)),)
-    effects = sum((learner.handle("p1", ChosenPage(slot, values, 30)) for slot in range(12)), NOTHING)
+    learner.handle(reporter, SnapshotSaved(20, 0, log_start=8))
+    values = (bytes(3_000_000),)
+    effects = sum((learner.handle("p1", numbered_page(slot, values, 30)) for slot in range(12)), NOTHING)
     assert list(effects.persist) == [Truncated(LOG, end) for end in ends]
     assert [each.end_slot for each in effects.send_local if isinstance(each, SlotsSkipped)] == ends
 

@@ -60,11 +60,10 @@ def test_only_a_reply_without_a_vote_causes_copies(leader, replying, targets):
     assert [leader.copies_after() for _ in range(40)] == [targets] * 40
 
 
-@pytest.mark.parametrize("changes", [{}, {"probed_at": 0}], ids=["current", "before release 9"])
-def test_a_withheld_copy_follows_the_reply_without_another_timeout(leader, changes):
+def test_a_withheld_copy_follows_the_reply_without_another_timeout(leader):
     assert not leader.copies_after()
-    assert started(leader.reply("a1", **changes))[RETRY].after_seconds == 0.02
-    assert leader.reply("a1", **changes) == NOTHING
+    assert started(leader.reply("a1"))[RETRY].after_seconds == 0.02
+    assert leader.reply("a1") == NOTHING
     assert not leader.copies_after(1), "the vote may closely follow the reply"
     assert leader.copies_after(19) == {"a1"}
 

@@ -10,7 +10,6 @@ from redpaxos.paxos.fast_path import LeaderFastPath
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StartCampaign
 from redpaxos.paxos.messages.wire import Accept, Accepted, Heartbeat, Probe, ProbeReply, Promise, Submit
-from redpaxos.paxos.releases import STREAM_RELEASE
 from redpaxos.paxos.slots.batch import decode_batch
 from tests.helpers.node_context import BLUE, FIRST, MEMBERS, RED, context, empty_store, end_cycle
 
@@ -26,7 +25,6 @@ class Node:
         self.time = CycleTime()
         self.set_clock(error)
         self.context = context(members=members, time=self.time)
-        self.context.releases.cluster = STREAM_RELEASE
         self.clock = MajorityClock(self.context)
 
     def set_clock(self, error):
@@ -88,20 +86,6 @@ def test_a_single_node_follows_its_clock_immediately_and_never_polls():
     node.set_clock(YEAR)
     assert node.error == YEAR
     assert not node.polls_after(YEAR)
-
-
-def test_a_batch_has_no_time_while_a_node_may_be_unable_to_store_it():
-    node = Node()
-    node.context.releases.cluster = STREAM_RELEASE - 1
-    assert node.clock.time_for_next_batch() == 0
-
-
-def test_acceptors_of_an_earlier_release_neither_change_the_time_nor_cause_more_polls():
-    node = Node(5000)
-    for member in MEMBERS:
-        node.receive(member, 0, 0)
-    assert node.error == 5000
-    assert not node.polls_after(59_000)
 
 
 @pytest.mark.parametrize("read_at", [0, 30_000])
@@ -233,7 +217,6 @@ def test_a_step_is_measured_from_the_last_readings():
 
 def test_after_all_clocks_have_stepped_a_leader_polls_and_then_proposes_their_time():
     store, leader = empty_store(), context()
-    leader.releases.cluster = STREAM_RELEASE
     leader.cluster_id.known = "0123456789abcdef"
     time = leader.time
     time.unix_milliseconds = START

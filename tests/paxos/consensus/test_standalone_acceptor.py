@@ -15,12 +15,9 @@ from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, con
 ON_DISKS = SnapshotSaved(3, 2, 2)
 
 
-def acceptor_after_report(
-    source: str, release: int = 7, *, has_replica: bool = False, report=ON_DISKS, is_in_memory=False
-):
+def acceptor_after_report(source: str, *, has_replica: bool = False, report=ON_DISKS, is_in_memory=False):
     """Return an acceptor that voted in three slots and was notified that two are truncated, and its voted slots."""
     node, store = replace(context("a1"), is_in_memory=is_in_memory), empty_store("a1")
-    node.releases.turn_to(release)
     roles = assemble_acceptor(node, LOG, store, has_replica=has_replica)
     for slot in range(3):
         end_cycle(store, roles, roles.handle("p1", Accept(FIRST, slot, batch(BLUE), slot)))
@@ -32,9 +29,9 @@ def test_it_drops_the_votes_that_the_leader_has_truncated():
     assert acceptor_after_report("p1")[1] == [2]
 
 
-@pytest.mark.parametrize(("source", "release", "has_replica"), [("l1", 7, False), ("p1", 6, False), ("p1", 7, True)])
-def test_votes_are_kept_after_a_learners_report_before_the_upgrade_and_next_to_a_replica(source, release, has_replica):
-    assert acceptor_after_report(source, release, has_replica=has_replica)[1] == [0, 1, 2]
+@pytest.mark.parametrize(("source", "has_replica"), [("l1", False), ("p1", True)])
+def test_votes_are_kept_after_a_learners_report_and_next_to_a_replica(source, has_replica):
+    assert acceptor_after_report(source, has_replica=has_replica)[1] == [0, 1, 2]
 
 
 def test_a_proposer_that_is_refused_for_dropped_votes_asks_all_learners():
@@ -48,12 +45,12 @@ def test_a_proposer_that_is_refused_for_dropped_votes_asks_all_learners():
 
 def test_it_notifies_members_that_it_will_have_no_snapshot():
     roles, _ = acceptor_after_report("p1")
-    assert roles.handle("a2", SnapshotSaved(3, 0)).send == (Send("a2", NoReplica()),)
+    assert roles.handle("a2", SnapshotSaved(3, 0, 0)).send == (Send("a2", NoReplica()),)
 
 
 @pytest.mark.parametrize(("source", "has_replica"), [("p1", False), ("a1", True)])
-@pytest.mark.parametrize("report", [SnapshotSaved(0, 0, 2, 3), SnapshotSaved(3, 2)], ids=["in memory", "older release"])
-def test_only_an_acceptor_in_memory_follows_a_truncation_that_may_rely_on_memory(source, has_replica, report):
+def test_only_an_acceptor_in_memory_follows_a_truncation_that_may_rely_on_memory(source, has_replica):
+    report = SnapshotSaved(0, 0, 2, memory_slot=3)
     assert acceptor_after_report(source, has_replica=has_replica, report=report)[1] == [0, 1, 2]
     assert acceptor_after_report(source, has_replica=has_replica, report=report, is_in_memory=True)[1] == [2]
 

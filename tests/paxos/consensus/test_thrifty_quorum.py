@@ -19,9 +19,8 @@ CANCELLED = Effects(timers=(CancelTimer(THRIFTY_TIMEOUT),))
 class Leader:
     """A leader that has sent slot 1 to all acceptors, which voted in the given order."""
 
-    def __init__(self, *voters, node="a1", members=MEMBERS, settings=SETTINGS, release=5):
+    def __init__(self, *voters, node="a1", members=MEMBERS, settings=SETTINGS):
         self.context = context(node, members, settings)
-        self.context.releases.cluster = release
         self.thrifty_quorum = ThriftyQuorum(self.context)
         self.slot = 0
         assert self.propose() == TO_ALL
@@ -61,7 +60,6 @@ def test_the_first_voters_and_the_local_acceptor_become_the_thrifty_quorum(membe
         pytest.param(("a1",), {"members": ("a1",)}, id="one member"),
         pytest.param(("a1", "a2"), {"members": ("a1", "a2")}, id="two members"),
         pytest.param(("a2", "a3"), {}, id="the own acceptor was last"),
-        pytest.param(("a1", "a2"), {"release": 4}, id="before the turn"),
         pytest.param(("a1", "a2"), {"node": "p1"}, id="the leader is no member"),
         pytest.param(("a1", "a2"), {"settings": Settings(quorum_first=False)}, id="turned off"),
         pytest.param(("a2", "a2"), {}, id="one member has voted twice"),

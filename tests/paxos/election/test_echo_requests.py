@@ -9,19 +9,18 @@ from random import Random
 import pytest
 
 from redpaxos.paxos.election.candidate import Candidate
+from redpaxos.paxos.election.echo_requests import EchoRequests
 from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired
 from redpaxos.paxos.messages.wire import Echo, Heartbeat
 from tests.helpers.node_context import FIRST, MEMBERS, context
 
 
-def wanted_echoes(delay_of, *, release=5, count=12):
+def wanted_echoes(delay_of, *, count=12):
     """Return whether each heartbeat of a leader wants an echo, until it resigns.
 
     `delay_of(member, number)` says how many further heartbeats pass before an echo arrives. None loses the echo.
     """
-    leader_context = context()
-    leader_context.releases.cluster = release
-    leader = Candidate(leader_context, 0)
+    leader = Candidate(context(), 0)
     effects = leader.handle("p1", Elected(FIRST, 0))
     arrivals = defaultdict(list)
     wanted = []
@@ -44,10 +43,6 @@ def test_only_the_first_heartbeat_after_a_check_wants_an_echo_while_all_answer_p
     assert wanted_echoes(lambda member, number: 0) == [True, False, False] * 4
 
 
-def test_every_heartbeat_wants_an_echo_before_finalization():
-    assert wanted_echoes(lambda member, number: 0, release=4) == [True] * 12
-
-
 def test_every_heartbeat_wants_an_echo_while_a_member_is_silent():
     assert wanted_echoes(lambda member, number: None if member == MEMBERS[0] else 0) == [True] * 12
 
@@ -66,8 +61,13 @@ def test_a_late_echo_is_never_mistaken_for_a_prompt_one(delay):
 
 
 @pytest.mark.parametrize("cut_at", range(3, 9))
-def test_a_leader_without_a_quorum_resigns_at_the_same_heartbeat_as_before_finalization(cut_at):
+def test_a_leader_without_a_quorum_resigns_at_the_same_heartbeat_as_if_every_heartbeat_wanted_an_echo(
+    cut_at, monkeypatch
+):
     def delay_of(member, number):
         return 0 if number < cut_at else None
 
-    assert len(wanted_echoes(delay_of, count=30)) == len(wanted_echoes(delay_of, release=4, count=30)) < 30
+    heartbeat_count = len(wanted_echoes(delay_of, count=30))
+    monkeypatch.setattr(EchoRequests, "complete", lambda self, heartbeat, follows_check: heartbeat)
+    assert wanted_echoes(delay_of, count=30) == [True] * heartbeat_count
+    assert heartbeat_count < 30

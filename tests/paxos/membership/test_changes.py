@@ -27,9 +27,8 @@ def store_with(*decided):
     return store
 
 
-def objection_to(wanted, *decided, counted=FOUNDERS, release=3):
+def objection_to(wanted, *decided, counted=FOUNDERS):
     node = context("a1", membership=counted)
-    node.releases.cluster = release
     return objection(members_group(wanted.number), command(wanted), node, store_with(*decided))
 
 
@@ -54,14 +53,10 @@ def test_a_proposal_for_a_number_that_is_decided_only_finds_the_decision():
     assert objection_to(FOUNDERS.joined("a4", "store", 1), counted=TWO) == ""
 
 
-def test_a_change_that_older_nodes_cannot_handle_waits_for_finalization():
-    assert objection_to(TWO, release=2) == "this change needs 0.3, and the cluster version on a1 is 0.2"
-    assert objection_to(FOUNDERS.joined("a4", "store", 1, lost="a3"), release=1) == ""
-
-
 def test_a_refused_change_is_not_done_and_a_learned_one_is_reported():
     roles = assemble_proposer(context("a1"), members_group(1), empty_store())
-    (answer,) = roles.handle("client-1", Submit((command(TWO),), 1, 1)).send
+    unrelated = first_members(("b1", "b2", "b3")).without("b3", 1)
+    (answer,) = roles.handle("client-1", Submit((command(unrelated),), 1, 1)).send
     assert answer.message.kind is OutcomeKind.NOT_DONE
     assert MembersDecided() in roles.handle("p1", Decided(FIRST, 0, batch(command(TWO)))).send_local
 

@@ -10,11 +10,14 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.codec import MAX_DISTANCE, AskOriginal, Codec, Envelope, GroupMessage, Repeat
 from redpaxos.paxos.messages.repeats import FrameReader, LastRepeat, SentOriginals
 from redpaxos.paxos.messages.wire import Heartbeat, Probe
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Mark
 
 CHANNEL = "everyone:from:n1"
 HEARTBEAT = Heartbeat(Ballot(1, "n1"), 5)
-ENVELOPE = Envelope("c", "n1", "log", "id", 7, 1, (GroupMessage(LOG, HEARTBEAT),), release=5, mark=Mark(7, 1, b"ab"))
+ENVELOPE = Envelope(
+    "c", "n1", "log", "id", 7, 1, (GroupMessage(LOG, HEARTBEAT),), release=RELEASE, mark=Mark(7, 1, b"ab")
+)
 REPEAT_BYTES = 9
 
 
@@ -64,12 +67,11 @@ def test_a_changed_frame_is_sent_in_full_and_both_may_be_repeated(change):
 @pytest.mark.parametrize(
     "kind",
     [
-        {"release": 4},
         {"store_id": ""},
         {"messages": ENVELOPE.messages * 2},
         {"messages": (GroupMessage(LOG, Probe(1)),)},
     ],
-    ids=["before the turn", "of a client", "with two messages", "not periodic"],
+    ids=["of a client", "with two messages", "not periodic"],
 )
 def test_other_frames_are_never_repeated(kind):
     link = Link()

@@ -9,7 +9,6 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import JsonCommands, JsonRead
 from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.published.parsing import parse_plain, parse_proposal, parse_request
-from redpaxos.paxos.releases import APPEND_RELEASE, REPLY_RELEASE
 from redpaxos.paxos.values import MAX_VALUE_COUNT, Append, Command
 
 DEEP = b"[" * 101 + b"]" * 101
@@ -55,17 +54,6 @@ def test_an_invalid_append_is_refused_with_its_reason(fields, reason):
         parse_request(json.dumps(fields).encode())
 
 
-@pytest.mark.parametrize("release", [1, REPLY_RELEASE])
-@pytest.mark.parametrize(
-    "field", [b'"values": [1]', b'"if_last_revision": 0', b'"after": "a"', b'"after": null', b'"limit": null']
-)
-def test_the_fields_are_refused_until_the_upgrade_is_finalized(field, release):
-    with pytest.raises(MalformedError) as refused:
-        parse_request(b'{"value": null, %b}' % field, release)
-    assert str(refused.value).startswith("unknown:")
-    assert f" release {APPEND_RELEASE}," in str(refused.value)
-
-
 def test_a_read_may_start_at_the_oldest_entry():
     assert parse_request(b'{"read": 0, "reply": "me"}') == JsonRead(Selection(0), "me")
     assert parse_proposal(b'{"read": 0, "reply": "me"}') == (LOG, None)
@@ -74,8 +62,7 @@ def test_a_read_may_start_at_the_oldest_entry():
 def test_plain_proposals_are_parsed_together():
     payloads = ['{"id": "a", "value": "é"}'.encode(), b'{"value": [1], "id": "b", "reply": "me"}']
     commands = tuple(parse_request(payload).command for payload in payloads)
-    assert parse_plain(payloads, 100, APPEND_RELEASE) == JsonCommands(commands, ("", "me"))
-    assert parse_plain(payloads, 100, REPLY_RELEASE - 1) is None
+    assert parse_plain(payloads, 100) == JsonCommands(commands, ("", "me"))
 
 
 @pytest.mark.parametrize(
@@ -93,4 +80,4 @@ def test_plain_proposals_are_parsed_together():
     ],
 )
 def test_any_other_payload_leaves_all_to_the_full_parser(payload):
-    assert parse_plain([b'{"id": "a", "value": 1}', payload], 1000, APPEND_RELEASE) is None
+    assert parse_plain([b'{"id": "a", "value": 1}', payload], 1000) is None

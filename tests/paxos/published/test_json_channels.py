@@ -13,10 +13,10 @@ from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.published import json_text
-from redpaxos.paxos.published.address import Address, address_of, is_read
+from redpaxos.paxos.published.address import Address, is_read
 from redpaxos.paxos.published.announcements import chosen, malformed, overload, rejection, repetition
 from redpaxos.paxos.published.channels import CHOSEN, REJECTED
-from redpaxos.paxos.published.json_text import check_json, check_stored_json, outside_strings
+from redpaxos.paxos.published.json_text import check_json, outside_strings
 from redpaxos.paxos.published.parsing import check_decree, check_id, check_machine, check_size, parse_proposal
 from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.settings import Settings
@@ -216,10 +216,10 @@ def test_arrays_and_objects_count_together_against_the_depth(depth: int) -> None
         parse_proposal(b'{"value":%b}' % mixed(depth))
 
 
-def test_what_release_4_accepted_is_accepted_alongside_its_nodes_and_from_its_backups() -> None:
+def test_what_release_4_accepted_is_accepted_only_from_its_backups() -> None:
     proposal = b'{"value":%b}' % mixed(200)
-    assert parse_proposal(proposal, release=4) == (LOG, Command("", check_stored_json(mixed(200))))
-    assert b"unknown: " in overload([address_of(proposal)])[0].payload
+    with pytest.raises(MalformedError, match="nested more"):
+        parse_proposal(proposal)
     assert rejection_reason(Command("old", mixed(200)), Settings()) == ""
     assert "nested more" in rejection_reason(Command("new", mixed(201)), Settings())
 

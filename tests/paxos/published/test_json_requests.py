@@ -25,10 +25,8 @@ PLAIN = Proposal(LOG, Command("", b"1"))
         (b'{"read": 7, "reply": "me", "id": "x", "value": null}', JsonRead(Selection(7), "me", "x")),
     ],
 )
-def test_a_form_that_older_nodes_refuse_is_taken_only_after_the_upgrade(payload, parsed):
+def test_a_request_may_have_a_reply_a_read_and_null_for_an_absent_field(payload, parsed):
     assert parse_request(payload) == parsed
-    with pytest.raises(MalformedError, match=r"^unknown: .* need release 6, and the cluster version is 5"):
-        parse_request(payload, release=5)
 
 
 @pytest.mark.parametrize("name", ["", "a:from:n1", "a*", "a b", "a\n", "é", "a" * 129, 7])

@@ -7,15 +7,14 @@ import pytest
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.messages.log import Selection
 from redpaxos.paxos.published.parsing import parse_plain, parse_request
-from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
 from redpaxos.paxos.values import Append, Part
 
 PART = {"stream": "a", "values": [1]}
 READ = {"read": 0, "reply": "me"}
 
 
-def parse(request, release=STREAM_RELEASE):
-    return parse_request(json.dumps(request).encode(), release)
+def parse(request):
+    return parse_request(json.dumps(request).encode())
 
 
 @pytest.mark.parametrize(
@@ -92,16 +91,8 @@ def test_an_invalid_request_is_refused_with_the_name_of_its_field(request_, reas
     assert reason in str(refused.value)
 
 
-@pytest.mark.parametrize("field", ["stream", "if_version", "appends", "backwards", "prefix", "since"])
-def test_a_new_field_is_refused_until_the_upgrade_is_finalized_even_if_it_is_null(field):
-    with pytest.raises(MalformedError, match=f'^unknown: "{field}" needs release 8'):
-        parse({"value": 1, field: None}, APPEND_RELEASE)
-    assert parse({"values": [1]}, APPEND_RELEASE).command == Append("", (b"1",), is_batch=True)
-
-
 def test_the_list_parser_agrees_with_the_single_one_or_declines():
     payloads = [b'{"id":"1","value":1}', b'{"id":"2","stream":"a","if_version":4,"value":2}']
     expected = tuple(parse_request(payload).command for payload in payloads)
-    assert parse_plain(payloads, 100, STREAM_RELEASE).commands == expected
-    assert parse_plain(payloads, 100, APPEND_RELEASE) is None
-    assert parse_plain([b'{"id":"3","if_version":4,"value":2}'], 100, STREAM_RELEASE) is None
+    assert parse_plain(payloads, 100).commands == expected
+    assert parse_plain([b'{"id":"3","if_version":4,"value":2}'], 100) is None

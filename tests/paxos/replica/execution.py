@@ -2,9 +2,15 @@
 
 from collections.abc import Callable, Iterable, Iterator
 
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.messages.wire import Result, ResultKind
-from redpaxos.paxos.values import Action, Batch, OpenSession, Operations
-from tests.helpers.node_context import FIRST
+from redpaxos.paxos.replica.executor import Executor
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.paxos.values import Action, Batch, OpenSession, Operations, Upgrade
+from tests.helpers.node_context import FIRST, empty_store
 
 OPEN = OpenSession("c", 7, 1000)
 
@@ -33,6 +39,14 @@ class Echoes:
 
     def waiter(self, question: bytes) -> Callable[[], bytes]:
         return lambda: question
+
+
+def new_executor(machines) -> Executor:
+    """An executor that follows today's rules, and whose next slot is 0."""
+    replica = Replica(LOG, empty_store(), machines)
+    replica.handle("p1", Chosen(0, FIRST, encode_batch(FIRST, (Upgrade(RELEASE),))))
+    replica.executor.end_slot = 0
+    return replica.executor
 
 
 def batch(*actions: Action, timestamp: int = 0) -> Batch:

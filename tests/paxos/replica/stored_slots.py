@@ -2,8 +2,12 @@
 
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.backups import ExecuteVotes, SavedVote
+from redpaxos.paxos.messages.local import Chosen
+from redpaxos.paxos.messages.log import Numbering
+from redpaxos.paxos.messages.wire import ChosenPage
 from redpaxos.paxos.slots.batch import encode_batch
-from tests.helpers.node_context import FIRST
+from redpaxos.paxos.storage.records import Horizon
+from tests.helpers.node_context import FIRST, keep
 
 
 def rows(node):
@@ -16,3 +20,15 @@ def vote(slot, *actions, ballot=FIRST):
 
 def execute(node, *votes, backup=1):
     return node.receive(ExecuteVotes(7, backup, votes), "c")[0]
+
+
+def numbered_page(first_slot, values, end, gaps=(), *, revision=1):
+    """Return a page for a replica without state. Its slots have no entries, and the log continues at `revision`."""
+    numberings = (Numbering(revision, 0, (), is_trimmed=False),) * len(values)
+    return ChosenPage(first_slot, tuple((FIRST, value) for value in values), end, gaps, numberings, Horizon(LOG))
+
+
+def number_from_store(node, *actions, time=0):
+    """Let a node number the next slot from its own store, as it does once it has copied a snapshot."""
+    chosen = Chosen(node.replica.next_slot, FIRST, encode_batch(FIRST, actions, 0, time))
+    keep(node.store, node.replica.handle("p1", chosen))

@@ -19,10 +19,10 @@ from redpaxos.paxos.messages.local import (
 from redpaxos.paxos.messages.replicas import AskCheck, StateDigest
 from redpaxos.paxos.messages.wire import Result, ResultKind, Results
 from redpaxos.paxos.replica.consistency_check import ASK_FOR_CHECK, CONSISTENCY_CHECK, ConsistencyCheck
-from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import DigestRequest, MajorityDigest
 from tests.helpers.node_context import FIRST, MEMBERS, SETTINGS, context
 from tests.paxos.replica.digest_requests import PERIOD, digest_requested, executed
+from tests.paxos.replica.execution import new_executor
 
 RAISED = Result(1, 1, ResultKind.REJECTED, (b"raised",))
 REQUEST = Propose((DigestRequest(),))
@@ -33,7 +33,7 @@ class Stage:
     """The consistency check of a1, whose digest is always 77."""
 
     def __init__(self, members=MEMBERS, *, leads=True, is_unconfirmed=False):
-        self.executor = Executor({})
+        self.executor = new_executor({})
         self.check = ConsistencyCheck(
             context("a1", members), SimpleNamespace(is_unconfirmed=is_unconfirmed, executor=self.executor)
         )

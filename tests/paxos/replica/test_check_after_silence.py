@@ -11,10 +11,10 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import HEARTBEAT, Deposed, Elected, Executed, Expired, Propose
 from redpaxos.paxos.messages.replicas import StateDigest
 from redpaxos.paxos.replica.consistency_check import CONSISTENCY_CHECK, ConsistencyCheck
-from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import Batch, DigestRequest, MajorityDigest, OpenSession, Operations
 from tests.helpers.node_context import FIRST, context
 from tests.paxos.replica.digest_requests import PERIOD
+from tests.paxos.replica.execution import new_executor
 
 REQUEST = Propose((DigestRequest(),))
 
@@ -24,7 +24,7 @@ class Stage:
 
     def __init__(self):
         self.time = CycleTime()
-        self.executor = Executor({KEY_VALUE: KeyValue(), "mine": KeyValue()})
+        self.executor = new_executor({KEY_VALUE: KeyValue(), "mine": KeyValue()})
         replica = SimpleNamespace(is_unconfirmed=False, executor=self.executor)
         self.check = ConsistencyCheck(context("a1", time=self.time), replica)
         self.check.handle("a1", Elected(FIRST, 0))

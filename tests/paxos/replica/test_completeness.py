@@ -18,7 +18,7 @@ from tests.helpers.node_context import FIRST, empty_store
         ([ProbeReply(0, hears_leader=True, highest=FIRST, chosen_through=7)], 7),
         ([ProbeReply(1, hears_leader=True, highest=FIRST, chosen_through=7)], 0),
         ([SnapshotSaved(9, 0, 7), SnapshotSaved(9, 5, 5)], 7),
-        ([SnapshotSaved(9, 7)], 7),
+        ([SnapshotSaved(9, 7, 7)], 7),
         ([SnapshotPage(9, 0, 0, b"", 0)], 3),
     ],
 )

@@ -11,11 +11,11 @@ from redpaxos.paxos.errors import StateDiffersError
 from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Expired, Following, Piggyback, Propose
 from redpaxos.paxos.messages.replicas import StateDigest
 from redpaxos.paxos.replica.consistency_check import CONSISTENCY_CHECK, ConsistencyCheck
-from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.values import DigestRequest, MajorityDigest
 from tests.helpers.node_context import FIRST, SETTINGS, context
 from tests.paxos.replica.digest_requests import PERIOD, digest_requested, executed
+from tests.paxos.replica.execution import new_executor
 
 STARTED = StartTimer(CONSISTENCY_CHECK, SETTINGS.audit_seconds)
 
@@ -23,7 +23,7 @@ STARTED = StartTimer(CONSISTENCY_CHECK, SETTINGS.audit_seconds)
 def check_of(node: str = "p1", *, is_unconfirmed: bool = False) -> ConsistencyCheck:
     """The consistency check of a node; `is_unconfirmed` if its state was copied from another one."""
     return ConsistencyCheck(
-        context(node), cast("Replica", SimpleNamespace(is_unconfirmed=is_unconfirmed, executor=Executor({})))
+        context(node), cast("Replica", SimpleNamespace(is_unconfirmed=is_unconfirmed, executor=new_executor({})))
     )
 
 

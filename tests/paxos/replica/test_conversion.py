@@ -13,6 +13,7 @@ from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotTransfer
 from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Batch, ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
 from tests.classes.classes import Host
@@ -65,7 +66,7 @@ class Node:
         self.store = empty_store()
         self.restart(kind)
         self.execute(Upgrade(4), OpenSession("c", 1, 1000), add(5, 1))
-        self.execute(Upgrade(5), DigestRequest())
+        self.execute(Upgrade(RELEASE), DigestRequest())
 
     @property
     def machine(self):
@@ -135,7 +136,7 @@ def test_an_operation_that_the_leader_has_not_seen_makes_the_conversion_stale_ev
 @pytest.mark.parametrize("kind", [Sum, NoState])
 def test_an_old_call_makes_a_first_change_stale_whatever_it_does_to_the_state(kind):
     executor = Executor({"sum": as_machine("sum", kind())})
-    executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c", 1, 1000))))
+    executor.execute(0, Batch(FIRST, (Upgrade(RELEASE), OpenSession("c", 1, 1000))))
     change = ClassChange(add(1, 2), Host(Sum).change("add", 1), executor.end_slot)
     replies = executor.execute(1, Batch(FIRST, (add(5, 1), change)))
     assert [result.number for _, result in replies] == [1]
@@ -143,7 +144,7 @@ def test_an_old_call_makes_a_first_change_stale_whatever_it_does_to_the_state(ki
 
 def test_an_old_call_of_another_class_does_not_make_a_change_stale():
     executor = Executor({"sum": as_machine("sum", Sum()), "other": as_machine("other", Sum())})
-    executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c", 1, 1000))))
+    executor.execute(0, Batch(FIRST, (Upgrade(RELEASE), OpenSession("c", 1, 1000))))
     change = ClassChange(add(1, 2), Host(Sum).change("add", 1), executor.end_slot)
     replies = executor.execute(1, Batch(FIRST, (replace(add(5, 1), machine="other"), change)))
     assert [result.number for _, result in replies] == [1, 2]

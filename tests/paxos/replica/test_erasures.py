@@ -11,10 +11,11 @@ from redpaxos.paxos.replica.erasures import Erasures
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.values import Batch, Erase, Upgrade
 from tests.helpers.node_context import FIRST
+from tests.paxos.replica.execution import new_executor
 
 
 def executed(*actions):
-    executor = Executor({})
+    executor = new_executor({})
     for slot, action in enumerate(actions):
         executor.execute(slot, Batch(FIRST, (action,)))
     return executor

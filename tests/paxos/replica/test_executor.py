@@ -20,13 +20,13 @@ from redpaxos.paxos.values import (
     Operations,
 )
 from tests.helpers.node_context import COMPETING_BALLOT, FIRST
-from tests.paxos.replica.execution import OPEN, Echoes, Newer, batch, done, operation, run
+from tests.paxos.replica.execution import OPEN, Echoes, Newer, batch, done, new_executor, operation, run
 
 
 def opened() -> tuple[Executor, Echoes]:
     """An executor with session 1, opened in slot 0."""
     machine = Echoes()
-    executor = Executor({"echo": machine})
+    executor = new_executor({"echo": machine})
     assert executor.execute(0, batch(OPEN)) == (("c", Result(1, 7, ResultKind.OPENED, (b"",))),)
     return executor, machine
 
@@ -170,7 +170,7 @@ class Lazy(Echoes):
 
 
 def test_a_snapshot_from_a_generator_function_has_the_state_at_the_call() -> None:
-    executor = Executor({"lazy": Lazy()})
+    executor = new_executor({"lazy": Lazy()})
     executor.execute(0, batch(OpenSession("c", 7, 1000), operation(1, b"a", machine="lazy")))
     parts = executor.snapshot(0)
     executor.execute(1, batch(operation(2, b"b", machine="lazy")))
@@ -197,7 +197,7 @@ class Eager(Echoes):
 
 def test_the_parts_of_a_snapshot_are_made_one_by_one() -> None:
     machine = Eager()
-    executor = Executor({"eager": machine})
+    executor = new_executor({"eager": machine})
     executor.execute(0, batch(OpenSession("c", 7, 1000), operation(1, b"a", machine="eager")))
     parts = executor.snapshot(0)
     assert machine.made == []
@@ -206,7 +206,7 @@ def test_the_parts_of_a_snapshot_are_made_one_by_one() -> None:
 
 
 def test_sessions_with_many_results_are_saved_in_several_parts() -> None:
-    executor = Executor({})
+    executor = new_executor({})
     numbers = range(1, 450)
     for session in range(1, 5):
         executor.execute(session, batch(OPEN, *(Operations(session, number, 0, "", (b"",)) for number in numbers)))
@@ -282,7 +282,7 @@ class Raising(Echoes):
         raise ValueError("too many values")
 
 
-def test_a_machine_without_a_result_stops_the_node_with_an_error_that_names_it() -> None:
+def test_in_a_log_of_release_1_a_machine_without_a_result_stops_the_node_with_an_error_that_names_it() -> None:
     for command, reason in ((b"\xff", "UnicodeDecodeError"), (b"no bytes", "expected bytes")):
         executor = Executor({"echo": Raising()})
         executor.execute(0, batch(OPEN))
@@ -303,7 +303,7 @@ def test_a_machine_that_cannot_be_restored_is_not_used() -> None:
 
 
 def test_a_restore_skips_the_machines_that_the_executor_lacks() -> None:
-    executor, machine = Executor({"other": (other := Echoes()), "echo": Echoes()}), Echoes()
+    executor, machine = new_executor({"other": (other := Echoes()), "echo": Echoes()}), Echoes()
     other.execute(b"skipped")
     executor.execute(0, batch(OPEN, operation(1, b"a")))
     Executor({"echo": machine}).restore(executor.snapshot(0))
@@ -311,7 +311,7 @@ def test_a_restore_skips_the_machines_that_the_executor_lacks() -> None:
 
 
 def test_a_snapshot_is_verified_by_restoring_new_machines() -> None:
-    executor = Executor({"echo": Echoes(), "other": Raising()})
+    executor = new_executor({"echo": Echoes(), "other": Raising()})
     executor.execute(0, batch(OPEN))
     executor.execute(1, batch(operation(1, b"a")))
     verify_snapshot(executor.snapshot(1), {"echo": Echoes()})
@@ -341,8 +341,9 @@ def test_a_replica_stops_if_its_digest_differs_from_the_majoritys() -> None:
     executor, _ = opened()
     executor.execute(1, batch(operation(1, b"a"), DigestRequest()))
     executor.execute(2, batch(MajorityDigest(1, executor.digests.after(1))))
-    with pytest.raises(StateDiffersError, match=r"after slot 1 most replicas had the digest 5, .* found at slot 3"):
-        executor.execute(3, batch(MajorityDigest(1, 5)))
+    other = executor.digests.after(1) ^ 1
+    with pytest.raises(StateDiffersError, match=rf"after slot 1 most replicas had the digest {other}, .* at slot 3"):
+        executor.execute(3, batch(MajorityDigest(1, other)))
 
 
 def test_the_requested_digest_covers_machine_state_that_no_result_shows() -> None:
@@ -373,13 +374,13 @@ def test_a_replay_accepts_another_digest_of_a_machine_but_no_other_results() -> 
     log = [batch(OPEN), batch(operation(1, b"a"), DigestRequest())]
     executor.execute(1, log[1])
     log.append(batch(MajorityDigest(1, executor.digests.after(1))))
-    newer = Executor({"echo": Newer()})
+    newer = new_executor({"echo": Newer()})
     for slot, value in enumerate(log):
         newer.execute(slot, value, is_replay=True)
     assert newer.digest_after(1) != executor.digests.after(1)
     with pytest.raises(StateDiffersError):
         newer.execute(3, log[2])
-    changed = Executor({"echo": Changed()})
+    changed = new_executor({"echo": Changed()})
     for slot, value in enumerate(log[:2]):
         changed.execute(slot, value, is_replay=True)
     with pytest.raises(NoMajorityDigestError):
@@ -388,11 +389,11 @@ def test_a_replay_accepts_another_digest_of_a_machine_but_no_other_results() -> 
 
 def test_an_unused_added_machine_does_not_change_the_digest() -> None:
     log = [batch(OPEN), batch(operation(1, b"a"), DigestRequest()), batch(DigestRequest())]
-    first = Executor({"echo": Echoes()})
+    first = new_executor({"echo": Echoes()})
     for slot, value in enumerate(log):
         first.execute(slot, value)
     log.append(batch(MajorityDigest(1, first.digest_after(1)), MajorityDigest(2, first.digest_after(2))))
-    second = Executor({"added": Echoes(), "echo": Echoes()})
+    second = new_executor({"added": Echoes(), "echo": Echoes()})
     for slot, value in enumerate(log):
         second.execute(slot, value)
     assert second.digest_after(2) == first.digest_after(2)
@@ -407,18 +408,23 @@ def test_a_majority_digest_of_a_slot_without_an_own_digest_is_ignored() -> None:
         executor.execute(slot, batch(DigestRequest()))
     executor.execute(102, batch(MajorityDigest(0, 5), MajorityDigest(1, 5)))
     with pytest.raises(StateDiffersError):
-        executor.execute(103, batch(MajorityDigest(2, 5)))
+        executor.execute(103, batch(MajorityDigest(2, executor.digests.after(2) ^ 1)))
 
 
-def test_the_requested_digest_fits_a_message_and_has_the_results_in_its_highest_bits() -> None:
-    executor, machine = opened()
+@pytest.mark.parametrize(
+    ("make", "state_bits", "result_bits"), [(new_executor, 22, 20), (Executor, 30, 32)], ids=["today", "release 1"]
+)
+def test_the_requested_digest_fits_a_message_and_has_the_results_above_the_state(make, state_bits, result_bits):
+    machine = Echoes()
+    executor = make({"echo": machine})
+    executor.execute(0, batch(OPEN))
     found = set()
     for slot in range(1, 40):
         machine.received.append(b"not a result")
         executor.execute(slot, batch(DigestRequest()))
         found.add(executor.digests.after(slot))
     assert len(found) == 39
-    assert {digest >> 30 for digest in found} == {executor.digest}
+    assert {(digest >> state_bits) % 2**result_bits for digest in found} == {executor.digest >> (32 - result_bits)}
     assert max(found) < 2**62
 
 
@@ -437,7 +443,7 @@ class SessionTracker(Echoes):
 def with_session_tracker() -> tuple[Executor, SessionTracker]:
     """An executor of such a machine, with sessions 1 to 3; the last one is the shortest."""
     machine = SessionTracker()
-    executor = Executor({"mine": machine})
+    executor = new_executor({"mine": machine})
     executor.execute(0, batch(OpenSession("c", 1, 1000), OpenSession("c", 2, 1000), OpenSession("c", 3, 900)))
     return executor, machine
 

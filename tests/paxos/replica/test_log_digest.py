@@ -16,11 +16,12 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.slots.reading import numbering_of
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Command, DigestRequest, MajorityDigest, OpenSession, Operations, Trim, Upgrade
 from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, context, empty_store, end_cycle, keep
 
-UPGRADE = Upgrade(CHECKSUM_RELEASE)
+UPGRADE = Upgrade(RELEASE)
 
 
 class Node:

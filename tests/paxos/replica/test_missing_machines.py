@@ -12,7 +12,6 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.loading import LOADER, Image, LoadPiece
 from redpaxos.paxos.messages.local import Begin, Chosen, Following, Stopping
 from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotSaved, StateDigest
-from redpaxos.paxos.messages.wire import ChosenPage
 from redpaxos.paxos.replica.executor import Executor, skipped_machines
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import Snapshots
@@ -22,6 +21,7 @@ from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
 from tests.helpers.machines import Sum
 from tests.helpers.node_context import FIRST, context, empty_store
+from tests.paxos.replica.stored_slots import numbered_page
 
 START = (Upgrade(6), OpenSession("c", 1, 60_000))
 CALL = Operations(1, 2, 0, "sum", (b"5",))
@@ -110,7 +110,7 @@ def test_a_digest_does_not_excuse_a_later_call():
 
 def test_a_member_without_a_machine_stores_the_log_but_has_no_digest_or_snapshot():
     roles = assemble_proposer(replace(context("a1"), missing_machines=("sum",)), LOG, empty_store("a1"))
-    page = ChosenPage(0, ((FIRST, encode_batch(FIRST, CHECKED_CALL)),), 1)
+    page = numbered_page(0, (encode_batch(FIRST, CHECKED_CALL),), 1)
     effects = roles.handle("a1", Begin())
     for message in (Following(FIRST.node), page, AskSnapshot(1), Stopping()):
         effects += roles.handle("a2", message)

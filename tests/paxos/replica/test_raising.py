@@ -14,6 +14,7 @@ from redpaxos.paxos.machines.raised import TEXT_LENGTH, Raised
 from redpaxos.paxos.messages.wire import Result, ResultKind
 from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.sessions import raised_in
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, Upgrade
 from tests.paxos.replica.execution import OPEN, Echoes, MuteError, batch, done, operation, run
 
@@ -32,7 +33,7 @@ class Picky(Echoes):
         return result
 
 
-def upgraded(machine, release=4):
+def upgraded(machine, release=RELEASE):
     executor = Executor({"echo": machine})
     executor.execute(0, batch(OPEN, Upgrade(release)))
     return executor

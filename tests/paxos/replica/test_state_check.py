@@ -21,6 +21,7 @@ from redpaxos.paxos.replica import state_check
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import SAVE
 from redpaxos.paxos.replica.state_check import CHECK_STATE, StateCheck
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.helpers.node_context import SETTINGS, context, empty_store, started
 
 PAUSE_MILLISECONDS = round(10_000 * SETTINGS.audit_seconds)
@@ -41,14 +42,14 @@ def execute(keys, *commands):
         keys.execute(encode(command))
 
 
-def filled(release=CHECKSUM_RELEASE):
+def filled(release=RELEASE):
     keys = KeyValue()
     keys.turn_to(release)
     execute(keys, Expiring(Put("account", b"1000"), 60), *(Put(f"key/{number}", b"v") for number in range(30)))
     return keys
 
 
-def restored(keys, release=CHECKSUM_RELEASE):
+def restored(keys, release=RELEASE):
     copy = KeyValue()
     copy.turn_to(release)
     copy.restore(keys.snapshot())

@@ -17,7 +17,7 @@ from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.values import Append, Batch, Command, Trim
 from tests.helpers.node_context import FIRST, keep
-from tests.paxos.replica.stored_slots import rows
+from tests.paxos.replica.stored_slots import number_from_store, rows
 from tests.paxos.requests.retention_node import Node
 from tests.paxos.requests.stream_leader import NOON, StreamLeader, entries_of, places, to
 
@@ -87,7 +87,7 @@ def test_a_new_node_continues_the_versions_and_the_time_of_a_log_without_entries
     catch_up(new, leader)
     new.restart()
     actions = to("a", 0, if_version=0, id="4"), to("a", 3, id="5"), to("b", 2, if_version=1, id="6")
-    new.receive(Decided(FIRST, new.replica.next_slot, encode_batch(FIRST, actions, 0, NOON - 5000)))
+    number_from_store(new, *actions, time=NOON - 5000)
     assert [(entry.stream, entry.version, entry.time) for entry in entries_of(new, 5)] == [
         ("a", 3, NOON),
         ("b", 2, NOON),
@@ -97,7 +97,7 @@ def test_a_new_node_continues_the_versions_and_the_time_of_a_log_without_entries
 def next_time_on(node, clock):
     """Return the time that the node gives to an entry from a leader with this clock."""
     revision = node.replica.next_revision
-    node.receive(Decided(FIRST, node.replica.next_slot, encode_batch(FIRST, (PLAIN,), 0, clock)))
+    number_from_store(node, PLAIN, time=clock)
     (entry,) = entries_of(node, revision)
     return entry.time
 
@@ -127,8 +127,8 @@ def test_a_new_node_derives_no_version_before_it_has_passed_the_slot_that_supers
     leader, new = StreamLeader(page_bytes=1), Node()
     for actions in [(to("a", 1),), (PLAIN,), (to("a", 2),)]:
         leader.write(*actions)
-    last = rows(leader)[4]
-    leader.store.write([Truncated(LOG, 3)], sync=True)
+    last = rows(leader)[3]
+    leader.store.write([Truncated(LOG, 2)], sync=True)
     leader.write(Trim(2, 1))
     while new.replica.next_slot < last.slot:
         new.learn_from(leader)
@@ -167,7 +167,7 @@ def test_a_repair_restores_the_notes():
     leader, node = StreamLeader(), Node()
     leader.write(to("a", 1, 2))
     catch_up(node, leader)
-    assert repair(node, leader, 2)
+    assert repair(node, leader, 1)
     assert places(node) == [("a", 1), ("a", 2)]
 
 
@@ -178,13 +178,13 @@ def test_a_repair_drops_a_last_version_only_when_this_log_has_the_next_one(first
     catch_up(node, leader)
     end = leader.replica.next_revision
     leader.write(to("a", 2))
-    later = rows(leader)[3]
-    leader.store.write([Truncated(LOG, 3)], sync=True)
+    later = rows(leader)[2]
+    leader.store.write([Truncated(LOG, 2)], sync=True)
     leader.write(Trim(end, 1))
-    node.store.write([Truncated(LOG, 3), Horizon(LOG, first_revision=end)], sync=True)
-    assert not repair(node, leader, 2)
-    for slot, value in ((3, later.value), (4, encode_batch(FIRST, ()))):
+    node.store.write([Truncated(LOG, 2), Horizon(LOG, first_revision=end)], sync=True)
+    assert not repair(node, leader, 1)
+    for slot, value in ((2, later.value), (3, encode_batch(FIRST, ()))):
         keep(node.store, node.replica.handle("p1", Chosen(slot, FIRST, value)))
-    assert repair(node, leader, 2)
+    assert repair(node, leader, 1)
     assert heads(node) == heads(leader)
-    assert node.store.horizon(LOG).end_slot == 5
+    assert node.store.horizon(LOG).end_slot == 4

@@ -182,12 +182,9 @@ def test_slots_before_a_compaction_are_truncated_immediately_and_a_single_learne
     assert node.truncation.handle("a1", Expired(OBSOLETE)) == truncates(12, 12)
 
 
-def test_the_only_member_relies_on_its_own_snapshot_once_the_upgrade_is_finalized() -> None:
+def test_the_only_member_relies_on_its_own_snapshot() -> None:
     node = Node(members=1)
-    node.state.executor.release = 6
-    assert node.execute(2) == [NOTHING, reports(1, 0)]
-    node.state.executor.release = 7
-    assert node.execute() == [truncates(2, 2)]
+    assert node.execute(3) == [NOTHING, truncates(1, 1), truncates(2, 2)]
 
 
 def test_a_member_relies_on_other_nodes_only_while_too_few_members_have_a_replica() -> None:
@@ -242,25 +239,17 @@ def in_memory(slot: int) -> SnapshotSaved:
 
 
 @pytest.mark.parametrize("name", ["a1", "p1"])
-@pytest.mark.parametrize("report", [in_memory(9), SnapshotSaved(9, 0)], ids=["in memory", "older release"])
-def test_a_learner_that_is_not_known_to_have_a_disk_is_no_copy(name, report):
+def test_a_learner_in_memory_is_no_copy(name):
     node = Node(name=name)
     for acceptor in ("a2", "a3"):
         node.truncation.handle(acceptor, NoReplica())
-    node.truncation.handle("l1", report)
+    node.truncation.handle("l1", in_memory(9))
     assert node.execute(3) == [NOTHING, reports(1, 0), reports(2, 0)]
-
-
-def test_a_member_of_an_older_release_is_a_copy():
-    node = Node()
-    node.truncation.handle("a2", SnapshotSaved(9, 0))
-    assert node.execute(2) == [NOTHING, truncates(1, 1)]
 
 
 @pytest.mark.parametrize(("members", "disks"), [(1, ["l1"]), (3, ["l1", "l2"]), (5, ["l1", "l2", "l3"])])
 def test_a_proposer_in_memory_does_not_count_itself(members, disks):
     node = Node(name="p1", members=members, is_in_memory=True)
-    node.state.executor.release = 8
     # The proposer knows every learner, and only the first has no snapshot now.
     for learner in disks:
         node.report(learner, 9)
@@ -274,7 +263,6 @@ def test_a_proposer_in_memory_does_not_count_itself(members, disks):
 
 def test_a_new_learner_and_the_one_that_it_may_have_replaced_are_not_two_copies():
     node = Node(name="p1", is_in_memory=True)
-    node.state.executor.release = 8
     node.execute(2)
     for learner in ("l1", "l2", "l2"):
         assert not node.truncation.handle(learner, SnapshotSaved(9, 0, 0)).persist

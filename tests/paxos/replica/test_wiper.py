@@ -6,11 +6,11 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Wipe
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.messages.wire import Decided
-from redpaxos.paxos.releases import ERASE_RELEASE
 from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.slots.batch import decode_batch, encode_batch
 from redpaxos.paxos.slots.entries import entries_of
 from redpaxos.paxos.slots.forms import Form, form_of, purge_mark
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Purged, Truncated
 from redpaxos.paxos.values import ERASED, Append, Command, Erase, Trim, Upgrade
 from tests.helpers.node_context import FIRST
@@ -24,7 +24,7 @@ KEPT = Command("", b'"kept"')
 def log_of(*slots, **settings):
     """Return a learner whose slots from 1 on have these actions, followed by the empty slot that a wipe commits."""
     node = Node(**settings)
-    for slot, actions in enumerate([(Upgrade(ERASE_RELEASE),), *slots, (Erase(()),)]):
+    for slot, actions in enumerate([(Upgrade(RELEASE),), *slots, (Erase(()),)]):
         node.receive(Decided(FIRST, slot, encode_batch(FIRST, actions, 5, 1000)))
     return node
 

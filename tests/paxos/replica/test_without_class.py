@@ -12,6 +12,7 @@ from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.errors import ConfigurationError, NoMajorityDigestError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Upgrade
 from tests.helpers.node_context import FIRST, context, empty_store
@@ -23,7 +24,7 @@ GONE = missing_class("it is gone")
 def restored(kind, *actions):
     """Return the replica of a log that has one slot for each action."""
     store = empty_store()
-    for slot, action in enumerate((Upgrade(5), OpenSession("c1", 1, 60_000), *actions)):
+    for slot, action in enumerate((Upgrade(RELEASE), OpenSession("c1", 1, 60_000), *actions)):
         store.write((Learned(LOG, slot, FIRST, encode_batch(FIRST, (action,)), 1, 0, ()),), sync=True)
     return restored_replica(
         replace(context(), machines=wrapping_classes((*STANDARD_MACHINES, ("sum", kind)))), LOG, store
@@ -46,7 +47,9 @@ def test_a_log_with_a_call_needs_the_class_even_if_changes_follow():
 
 
 def test_a_replay_that_differs_is_blamed_on_the_class_only_if_it_needs_the_class():
-    differing = (DigestRequest(), MajorityDigest(3, 1 << 40))
+    digest = restored(Sum, *changes_of(add(5, 1)), DigestRequest()).executor.digests.after(3)
+    # This bit belongs to the results, which a replay compares.
+    differing = (DigestRequest(), MajorityDigest(3, digest ^ (1 << 30)))
     with pytest.raises(ConfigurationError, match="it is gone"):
         restored(GONE, add(5, 1), *differing)
     with pytest.raises(NoMajorityDigestError):

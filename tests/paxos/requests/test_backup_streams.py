@@ -3,13 +3,12 @@
 import pytest
 
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.headers import with_headers
 from redpaxos.paxos.messages.backups import OVERTAKEN, LoadLog, ReadBackup, Section
 from redpaxos.paxos.messages.local import Chosen, Expired
 from redpaxos.paxos.notes import decode_notes
-from redpaxos.paxos.releases import APPEND_RELEASE, STREAM_RELEASE
 from redpaxos.paxos.replica.purge import PURGE
 from redpaxos.paxos.requests.backups import BackupHandler
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Append, Command, Part, Trim, Upgrade
 from tests.helpers.node_context import FIRST, started
@@ -38,7 +37,7 @@ def learn(node, *actions):
 
 def node_with(*actions, **settings):
     node = Node(**settings)
-    learn(node, Upgrade(STREAM_RELEASE), *actions)
+    learn(node, Upgrade(RELEASE), *actions)
     return node
 
 
@@ -50,8 +49,8 @@ def purge(node):
     return PURGE in started(effects)
 
 
-def read(node, section, position=0, *, backup=1, has_votes=False, release=STREAM_RELEASE):
-    request = ReadBackup(7, backup, section, position, has_votes, release)
+def read(node, section, position=0, *, backup=1, has_votes=False):
+    request = ReadBackup(7, backup, section, position, has_votes, RELEASE)
     return next((send.message for send in node.roles.role(BackupHandler).handle("c", request).send), None)
 
 
@@ -95,9 +94,9 @@ def test_an_abandoned_backup_stops_pausing_the_purge_and_cannot_continue():
     assert "waited for a minute" in read(node, Section.STREAMS).problem
 
 
-def test_a_backup_of_a_log_without_streams_serves_any_client():
+def test_a_moment_shows_that_the_log_has_no_streams():
     node = node_with(command("a"))
-    assert not read(node, Section.MOMENT, release=0).moment.has_streams
+    assert not read(node, Section.MOMENT).moment.has_streams
 
 
 def values(node, position=0, **options):
@@ -105,19 +104,18 @@ def values(node, position=0, **options):
     return page.problem or [entry.value for entry in page.entries]
 
 
-@pytest.mark.parametrize("release", [0, 9, 10])
-def test_any_client_reads_the_entries_of_its_moment_after_a_trim(release):
+def test_a_client_reads_the_entries_of_its_moment_after_a_trim():
     node = node_with(*map(command, "abc"), Trim(2, 2), page_bytes=1)
-    moment = read(node, Section.MOMENT, release=release).moment
+    moment = read(node, Section.MOMENT).moment
     assert (moment.first_revision, moment.first_id_revision) == (2, 2)
     learn(node, command("d"), Trim(5, 5))
     for section in (Section.KEYS, Section.MACHINES, Section.LOG_SAMPLE, Section.LOG):
         node.context.time.milliseconds += MINUTE - 1
         assert purge(node)
-        page = read(node, section, release=release)
+        page = read(node, section)
     assert (page.first_revision, page.first_id_revision, page.entries[0].value) == (2, 2, command("b").value)
     for _ in range(2):  # The first response with the last page is lost.
-        assert values(node, 3, release=release) == [command("c").value]
+        assert values(node, 3) == [command("c").value]
         assert purge(node)
     node.context.time.milliseconds += 10_000
     assert not purge(node)
@@ -175,7 +173,6 @@ def test_listing_the_versions_does_not_read_the_values_of_the_log(monkeypatch):
 def test_the_first_stream_counts_before_it_is_written():
     node = node_with()
     effects = node.replica.handle("p1", chosen(node, append("a")))
-    assert "the log has streams" in read(node, Section.MOMENT, release=0).problem
     assert read(node, Section.MOMENT).moment.has_streams
     assert read(node, Section.STREAMS) is None
     node.store.write(effects.persist, sync=False)
@@ -191,24 +188,16 @@ def test_votes_continue_the_versions_whatever_the_cluster_chooses_later(page_byt
     assert versions(node, has_votes=True) == {"a": 2, "b": 1, "c": 1}
 
 
-def test_an_old_client_is_refused_if_only_a_vote_has_a_stream():
-    node = node_with()
-    execute(node, vote(1, append("a")))
-    assert "the log has streams" in read(node, Section.MOMENT, has_votes=True, release=0).problem
-    assert not purge(node)
-
-
-def test_only_a_new_client_gets_pages_that_skip_removed_entries():
+def test_pages_skip_removed_entries():
     anonymous = Append("", (b"0",) * 5)
     node = node_with(anonymous, command("a"), anonymous, command("b"), Trim(12, 1))
     purge(node)
     pages = [read(node, Section.LOG, revision) for revision in (0, 6, 7, 12)]
     assert [(page.position, page.entries[0].id) for page in pages] == [(6, "a"), (6, "a"), (12, "b"), (12, "b")]
-    assert [entry.revision for entry in read(node, Section.LOG, release=0).entries] == list(range(1, 13))
 
 
 def test_loaded_entries_get_their_own_versions_and_times_or_none():
-    node = restoring(STREAM_RELEASE)
+    node = restoring()
     node.context.time.unix_milliseconds = 900
     timed = Append("", (b"4",), parts=(Part("a", 1, version=7),), time=500)
     node.receive(LoadLog(7, 1, (Command("old", b"1"), Append("", (b"2",), True), timed)))
@@ -217,12 +206,7 @@ def test_loaded_entries_get_their_own_versions_and_times_or_none():
     assert read(node, Section.MOMENT).moment.last_time == 500
 
 
-@pytest.mark.parametrize("loaded", [append("a"), Append("", (b"1",), time=500)])
-def test_streams_and_times_are_not_loaded_before_the_upgrade_is_finalized(loaded):
-    node = restoring(APPEND_RELEASE)
-    assert "streams and times need release 8" in node.receive(LoadLog(7, 1, (loaded,)))[0].problem
-
-
-def test_headers_are_not_loaded_before_the_upgrade_is_finalized():
-    loaded = Append("", with_headers([b"1"], {"a": "b"}))
-    assert "headers need release 11" in restoring(STREAM_RELEASE).receive(LoadLog(7, 1, (loaded,)))[0].problem
+def test_a_stream_that_only_a_vote_has_counts_for_the_backup_of_the_votes():
+    node = node_with()
+    execute(node, vote(1, append("a")))
+    assert read(node, Section.MOMENT, has_votes=True).moment.has_streams

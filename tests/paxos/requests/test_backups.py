@@ -3,9 +3,9 @@
 from redpaxos.paxos.machines.kv.messages import Delete, Put, Restore, encode
 from redpaxos.paxos.messages.backups import LoadLog, ReadBackup, ReadDecrees, SavedDecree, Section
 from redpaxos.paxos.messages.local import Expired, Propose
-from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.paxos.requests.backups import ABANDON, BackupHandler, DecreeSource
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.slots.batch import action_size
 from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.records import Promised, Truncated, Voted
 from redpaxos.paxos.values import Append, Command, Trim
@@ -41,7 +41,7 @@ def test_a_page_of_the_log_has_digests_for_trimmed_values_and_no_expired_ids():
 
 
 def test_the_leader_loads_one_slot_at_the_end_of_the_log_once():
-    node, load = leading(batch_bytes=40), LoadLog(7, 1, (GREEN,) * 3)
+    node, load = leading(batch_bytes=2 * action_size(Append("", GREEN.values, time=0))), LoadLog(7, 1, (GREEN,) * 3)
     assert Node().receive(load) == []
     assert node.receive(load)[0].problem == "no restore is in progress"
     node.replica.executor.key_value.execute(encode(Restore("x", 0)))
@@ -59,12 +59,6 @@ def test_the_leader_loads_batches_and_single_entries_into_one_slot():
     entries = read(node, Section.LOG).entries
     assert [(entry.id, entry.count) for entry in entries] == [("a", 2), ("", 0), (GREEN.id, 0), ("", 1)]
     assert len({entry.slot for entry in entries}) == 1
-
-
-def test_a_batch_is_not_loaded_before_the_upgrade_is_finalized():
-    node = restoring(APPEND_RELEASE - 1)
-    assert "finalize the upgrade" in node.receive(LoadLog(7, 1, (GREEN, Append("a", (b"1",), True))))[0].problem
-    assert node.replica.next_revision == 1
 
 
 def test_a_loaded_batch_has_to_be_valid_but_its_digests_do_not_count_against_the_limit():

@@ -4,14 +4,12 @@ from msgspec.msgpack import decode
 
 from redpaxos.classes.replicated import methods_of
 from redpaxos.classes.wrapping import as_machine
-from redpaxos.paxos.consensus.upgrades import upgrade_for_next_batch
 from redpaxos.paxos.machines.kv.messages import Delete, Put, SetQuota, encode
-from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.wire import Results
 from redpaxos.paxos.replica.executor import Executor
-from redpaxos.paxos.values import Batch, Operations, Upgrade
-from tests.helpers.node_context import FIRST, context
+from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.paxos.values import Operations, Upgrade
 from tests.paxos.requests.class_node import Node
 
 ADVICE = b"redpaxos quota set"
@@ -30,7 +28,7 @@ class Notes:
 
 
 class Leader(Node):
-    def __init__(self, release=5):
+    def __init__(self, release=RELEASE):
         super().__init__(Notes, release=release)
         self.lead()
         self.run()
@@ -106,25 +104,8 @@ def test_a_restored_replica_counts_the_same():
 
 def test_an_old_state_is_converted_whatever_its_size():
     leader = Leader(release=4)
-    leader.calls(("write", "a", 2000))
-    leader.execute(Upgrade(5, quota_bytes=1))
+    leader.execute(Operations(1, 1, 0, "sum", (methods_of(Notes)["write"].encode("a", 2000),)))
+    leader.execute(Upgrade(RELEASE, quota_bytes=1))
     leader.calls()
     assert not leader.executor.classes["sum"].has_old_state
     assert leader.executor.quota.used_bytes > 2000
-
-
-def quota_after(*earlier, cluster_release, executed_release=1):
-    """Return the quota after these actions, and the first batch of a leader that knows these releases."""
-    node = context()
-    node.releases.cluster = cluster_release
-    node.releases.executed = executed_release
-    executor = Executor({"kv": KeyValue()})
-    executor.execute(0, Batch(FIRST, (*earlier, *upgrade_for_next_batch(node))))
-    return executor.quota.limit_bytes
-
-
-def test_only_a_new_cluster_begins_with_a_quota():
-    assert quota_after(cluster_release=5) == DEFAULT_QUOTA_BYTES
-    assert quota_after(cluster_release=4) == 0
-    assert quota_after(Upgrade(4), cluster_release=5, executed_release=4) == 0
-    assert quota_after(Upgrade(5), cluster_release=5) == 0, "the leader's replica only lags"

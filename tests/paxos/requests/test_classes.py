@@ -15,6 +15,7 @@ from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.sessions import KEPT_RESULT_BYTES
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.slots.batch import action_size
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Batch, ClassChange, CloseSession, OpenSession, Operations, Upgrade
 from tests.helpers.node_context import FIRST
 from tests.paxos.requests.class_node import Node, Sum, Texts, add, changes_of
@@ -141,16 +142,22 @@ def test_a_new_leader_finds_without_a_call_that_its_class_cannot_load_the_state(
     assert "field 'total' cannot be loaded" in node.classes.early_warnings()["sum"]
 
 
-def test_before_finalization_the_log_has_the_calls_and_then_the_leader_converts_the_state():
+def test_a_call_waits_for_the_upgrade_of_an_old_log_and_never_gives_its_class_an_old_state():
     node = Node(release=4).lead()
     node.call(add(1, 1))
-    assert node.run() == [add(1, 1)]
+    assert node.run() == []
+    node.execute(Upgrade(RELEASE))
+    node.execute(*node.run())
+    assert (node.results, node.executor.classes["sum"].has_old_state) == ([(1, 1)], False)
+
+
+def test_the_replicas_run_the_calls_of_an_old_log_and_then_the_leader_converts_the_state():
+    node = Node(release=4).lead()
     node.execute(add(1, 1))
     node.ask()
     assert (node.jobs, node.answers) == ([], [1])
-    node.call(add(2, 2))
-    (late,) = node.run()
-    node.execute(Upgrade(5))
+    late = add(2, 2)
+    node.execute(Upgrade(RELEASE))
     node.call(add(4, 3))
     (outdated,) = node.run()
     node.execute(late, outdated)
@@ -164,9 +171,9 @@ def test_before_finalization_the_log_has_the_calls_and_then_the_leader_converts_
     assert restored.conversions.old_calls_end == node.executor.conversions.old_calls_end
 
 
-def test_a_state_that_cannot_be_stored_at_finalization_keeps_working_and_is_reported():
+def test_a_state_that_cannot_be_converted_keeps_working_and_is_reported():
     node = Node(release=4).lead()
-    node.execute(Operations(2, 1, 0, "sum", (methods_of(Sum)["share"].encode(),)), Upgrade(5))
+    node.execute(Operations(2, 1, 0, "sum", (methods_of(Sum)["share"].encode(),)), Upgrade(RELEASE))
     node.sent.clear()
     node.call(add(1, 1))
     assert node.run() == [add(1, 1)]
@@ -178,7 +185,7 @@ def test_a_state_that_cannot_be_stored_at_finalization_keeps_working_and_is_repo
 
 def test_a_conversion_runs_outside_the_actor_and_begins_again_if_a_call_or_an_election_comes_between():
     node = Node(release=4).lead()
-    node.execute(add(1, 1), Upgrade(5))
+    node.execute(add(1, 1), Upgrade(RELEASE))
     node.ask()
     done = node.jobs.pop().work()
     node.execute(add(2, 2))
@@ -195,7 +202,7 @@ def test_a_conversion_runs_outside_the_actor_and_begins_again_if_a_call_or_an_el
 def test_a_conversion_that_exits_leaves_the_old_state_and_is_reported(monkeypatch):
     node = Node(release=4).lead()
     monkeypatch.setattr(node.executor.classes["sum"].blueprint, "whole_state", lambda _: sys.exit())
-    node.execute(add(1, 1), Upgrade(5))
+    node.execute(add(1, 1), Upgrade(RELEASE))
     assert node.run() == []
     assert node.classes.early_warnings()["sum"].endswith("because SystemExit")
 
@@ -220,7 +227,7 @@ def test_reads_that_are_pending_when_an_old_state_appears_must_be_retried():
 @pytest.mark.parametrize("change", [*changes_of(add(1, 1)), ClassChange(Operations(0, 0, 0, "sum", ()), b"")])
 def test_a_replica_without_the_class_treats_a_change_as_a_call_of_a_missing_machine(change):
     executor = Executor({"kv": KeyValue()})
-    replies = executor.execute(0, Batch(FIRST, (Upgrade(5), OpenSession("c1", 1, 1000), change)))
+    replies = executor.execute(0, Batch(FIRST, (Upgrade(RELEASE), OpenSession("c1", 1, 1000), change)))
     assert [result.bodies for _, result in replies[1:]] == [(b"",)] * len(change.call.bodies)
 
 

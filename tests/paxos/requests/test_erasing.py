@@ -3,6 +3,7 @@
 import json
 
 import pytest
+from msgspec import structs
 from msgspec.structs import replace
 
 from redpaxos.paxos.assembly import assemble_learner
@@ -32,7 +33,6 @@ from redpaxos.paxos.messages.wire import (
     SubmitAppend,
 )
 from redpaxos.paxos.published.parsing import parse_request
-from redpaxos.paxos.releases import ERASE_RELEASE
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
 from redpaxos.paxos.requests.backlog import SWEEPS_PER_TIMEOUT
 from redpaxos.paxos.requests.commands import SWEEP, CommandHandler
@@ -40,8 +40,9 @@ from redpaxos.paxos.requests.erasing import EraseHandler
 from redpaxos.paxos.requests.json_reads import NEXT_READ
 from redpaxos.paxos.requests.log_pages import CONTINUE
 from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Horizon
-from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, Append, Command, Erase, Part, Trim, Upgrade
+from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, Append, Erase, Part, Trim, Upgrade
 from tests.helpers.node_context import COMPETING_BALLOT, FIRST, context
 from tests.paxos.requests.append_leader import Announcing, Leader, published
 from tests.paxos.requests.retention_node import Node
@@ -54,13 +55,12 @@ POLLS = [
     ReadSelection(7, Selection(1, prefix="a"), waits=True),
 ]
 READS = [*POLLS, ReadLog(7, 1), ReadSlots(7, 0)]
-BACKUP = ReadBackup(7, 1, Section.LOG, 1, release=ERASE_RELEASE)
+BACKUP = ReadBackup(7, 1, Section.LOG, 1, release=RELEASE)
 
 
 def upgraded():
     node = Leader()
-    node.receive(Propose((Upgrade(ERASE_RELEASE),)))
-    node.context.releases.cluster = ERASE_RELEASE
+    node.receive(Propose((Upgrade(RELEASE),)))
     return node
 
 
@@ -116,13 +116,6 @@ def test_every_page_hides_only_the_erased_value_even_after_a_restart(leader, rea
 @pytest.mark.parametrize("revisions", [(1, 4), (0,)])
 def test_only_executed_revisions_are_erased(leader, revisions):
     assert leader.receive(EraseEntries(8, revisions), "c") == []
-
-
-def test_nothing_is_erased_before_finalization():
-    leader = Leader()
-    leader.propose(Command("a", b"1"))
-    assert leader.receive(EraseEntries(8, (1,)), "c") == []
-    assert leader.submit(Append("imported", (ERASED,))).kind is OutcomeKind.REJECTED
 
 
 def test_a_leader_proposes_a_bounded_number_of_requests_once_in_each_term(leader):
@@ -215,9 +208,10 @@ def test_a_node_that_learns_an_entry_with_its_erasure_refuses_the_waiting_retry(
 def test_a_replica_without_state_stops_serving_at_an_erasure_and_drops_the_reads(leader):
     late = Node(lambda own, *where: assemble_learner(replace(own, missing_machines=("bank",)), *where))
     late.receive(Heartbeat(FIRST, 0))
-    learn(late, leader, 0, 1, 2)
+    (page,) = leader.receive(AskChosen(0, wants_numberings=True), "a1")
+    late.receive(structs.replace(page, values=page.values[:3], numberings=page.numberings[:3], end=3))
     assert "kept" in repr(late.receive(ReadLog(7, 1), "c"))
-    learn(late, leader, 3)
+    late.receive(page)
     assert late.receive(ReadLog(7, 1), "c") == []
     pauses = [late.roles.handle("a1", Expired(CONTINUE)) for _ in range(249)]
     assert not any(each.send for each in pauses)
@@ -313,11 +307,6 @@ def test_a_new_leader_passes_on_the_erasure_that_it_has_yet_to_execute(leader):
     assert barrier.complete(Heartbeat(FIRST, 4)) == Heartbeat(FIRST, 4, erased_end=4)
 
 
-def test_an_older_backup_command_is_refused(leader):
-    (page,) = leader.receive(ReadBackup(7, 1, Section.LOG, 1, release=ERASE_RELEASE - 1), "c")
-    assert "Upgrade it" in page.problem
-
-
 def test_a_backup_of_a_lagging_replica_needs_the_erasure_or_a_vote_for_it(leader):
     late = Node()
     learn(late, leader, 0, 1, 2)
@@ -326,9 +315,9 @@ def test_a_backup_of_a_lagging_replica_needs_the_erasure_or_a_vote_for_it(leader
     late.context.time.milliseconds += 2000
     assert "lacks an erasure" in late.receive(BACKUP, "c")[0].problem
     late.receive(ExecuteVotes(7, 1, (SavedVote(3, FIRST, encode_batch(FIRST, (Erase((2,)),))),)), "c")
-    (page,) = late.receive(ReadBackup(7, 1, Section.MOMENT, 0, True, ERASE_RELEASE), "c")
+    (page,) = late.receive(ReadBackup(7, 1, Section.MOMENT, 0, True, RELEASE), "c")
     assert (page.moment.erased_count, page.moment.last_erased_revision) == (1, 2)
-    assert is_hidden(late.receive(ReadBackup(7, 1, Section.LOG, 1, True, ERASE_RELEASE), "c"))
+    assert is_hidden(late.receive(ReadBackup(7, 1, Section.LOG, 1, True, RELEASE), "c"))
 
 
 @pytest.mark.parametrize("read", [*READS, ReadLog(7, 100), ReadSlots(7, 100)])

@@ -7,11 +7,11 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Elected, Executed, Following
 from redpaxos.paxos.messages.reads import Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.wire import Call, Result, ResultKind, Results
-from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.requests.queries import QueryHandler
 from redpaxos.paxos.values import OpenSession, Operations
 from tests.helpers.node_context import FIRST, context, empty_store
+from tests.paxos.replica.execution import new_executor
 
 LATER = Ballot(2, "p2")
 DONE = Result(1, 1, ResultKind.DONE, (b"done",))
@@ -19,7 +19,7 @@ DONE = Result(1, 1, ResultKind.DONE, (b"done",))
 
 def leading() -> OperationHandler:
     """The operation handler of p1, which leads and has executed nothing."""
-    operation_handler = OperationHandler(context(), LogProposer(LOG, context(), empty_store()), Executor({}))
+    operation_handler = OperationHandler(context(), LogProposer(LOG, context(), empty_store()), new_executor({}))
     operation_handler.handle("p1", Elected(FIRST, 0))
     return operation_handler
 
@@ -33,7 +33,7 @@ def test_a_deposed_leader_does_not_send_the_results_of_its_successor() -> None:
 
 
 def test_operations_of_a_closed_session_are_answered_as_expired() -> None:
-    executor = Executor({})
+    executor = new_executor({})
     operation_handler = OperationHandler(context(), LogProposer(LOG, context(), empty_store()), executor)
     operation_handler.handle("p1", Elected(FIRST, 0))
     executor.sessions.open(OpenSession("c1", 1, 10))
@@ -45,7 +45,7 @@ def test_operations_of_a_closed_session_are_answered_as_expired() -> None:
 def test_a_reply_to_a_former_incarnation_is_ignored() -> None:
     numbers = []
     for incarnation in (1, 2):
-        query_handler = QueryHandler(context(incarnation=incarnation), Executor({}), 0)
+        query_handler = QueryHandler(context(incarnation=incarnation), new_executor({}), 0)
         query_handler.handle("p1", Following("p2"))
         query_handler.handle("c1", Read(7, "", b"", linearizable=True))
         (send,) = query_handler.flush().send

@@ -5,8 +5,8 @@ import pytest
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.messages.local import Erased, Propose
 from redpaxos.paxos.messages.log import EntriesErased, EraseEntries
-from redpaxos.paxos.releases import HISTORY_WIPE_RELEASE
 from redpaxos.paxos.requests.erasing import EraseHandler
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import OpenSession, Operations, Upgrade
 from tests.paxos.requests.retention_node import leading
 
@@ -15,8 +15,7 @@ from tests.paxos.requests.retention_node import leading
 def leader():
     """Return a leader whose store has the revisions 1 to 3."""
     node = leading()
-    node.receive(Propose((Upgrade(HISTORY_WIPE_RELEASE), OpenSession("c", 1, 10**7))))
-    node.context.releases.cluster = HISTORY_WIPE_RELEASE
+    node.receive(Propose((Upgrade(RELEASE), OpenSession("c", 1, 10**7))))
     node.receive(Propose((Operations(1, 1, 1, KEY_VALUE, (encode(Put("key", b"value")),) * 3),)))
     return node
 

@@ -15,6 +15,7 @@ from redpaxos.paxos.published.address import is_read
 from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.requests.id_lookups import IdLookupHandler
 from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Command, Trim, Upgrade
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
 from tests.paxos.requests.read_leader import NO_LEADER, TIMER, Leader
@@ -41,7 +42,7 @@ def test_an_id_is_committed_or_absent() -> None:
 
 def test_an_expired_id_cannot_be_told_from_an_absent_one() -> None:
     kept = Command("kept", b"1")
-    leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED, kept), encode_batch(FIRST, [Trim(3, 2)]))
+    leader = Leader(encode_batch(FIRST, [Upgrade(RELEASE)]), batch(BLUE, RED, kept), encode_batch(FIRST, [Trim(3, 2)]))
     expired = {"status": "absent_or_expired", "first_id_revision": 2}
     assert result(leader, BLUE.id) == result(leader, "other") == expired
     assert result(leader, RED.id) == {"status": "committed", "revision": 2, "trimmed": True, "first_id_revision": 2}
@@ -64,12 +65,6 @@ def test_a_client_gets_the_position_and_nothing_is_written() -> None:
     effects = IdLookupHandler(Leader(batch(BLUE, RED)).store).handle("client-1", LookUpId(7, RED.id))
     assert [(send.target, send.message) for send in effects.send] == [("client-1", IdPosition(7, 2, 1, 1))]
     assert not effects.persist
-
-
-@pytest.mark.parametrize("command_id", ["a", None])
-def test_the_field_is_refused_until_the_upgrade_is_finalized(command_id: str | None) -> None:
-    with pytest.raises(MalformedError, match=r'^unknown: "lookup" needs release 8'):
-        parse_request(json.dumps({"lookup": command_id, "reply": "me"}).encode(), release=7)
 
 
 def test_a_lookup_is_queued_and_parsed_as_a_read() -> None:

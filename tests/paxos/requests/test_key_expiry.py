@@ -5,6 +5,7 @@ from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Expiring, GetTtl, Put
 from redpaxos.paxos.messages.local import Expired, Propose, StepDown
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read
 from redpaxos.paxos.requests.key_expiry import NEXT_TICK, KeyExpiry
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Batch, Tick, Upgrade
 from tests.helpers.node_context import started
 from tests.paxos.requests.retention_node import leading
@@ -66,7 +67,7 @@ def test_a_command_gets_the_remaining_ttl_at_its_slot():
     node = with_keys(1, 100)
     ticks_and_keys(node, 0)
     node.context.time.milliseconds = 3000
-    node.receive(Propose((Upgrade(5),)))
+    node.receive(Propose((Upgrade(RELEASE),)))
     assert decode_result(node.replica.executor.key_value.execute(encode(GetTtl("0")))).ttl == 97.0
 
 

@@ -12,7 +12,6 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import Append, CompareAndSet, Expiring, Get, Put, Transaction
 from redpaxos.paxos.messages.local import Deposed, Elected, Executed, Following, KeepAlive, Propose, SendAfterCheck
 from redpaxos.paxos.messages.wire import Call, CallDeclined, LeaderInfo, Result, ResultKind, Results
-from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.replica.sessions import KEPT_RESULT_COUNT
 from redpaxos.paxos.requests.operations import OperationHandler
 from redpaxos.paxos.settings import Settings
@@ -24,9 +23,9 @@ from redpaxos.paxos.values import (
     ExpireSession,
     OpenSession,
     Operations,
-    Upgrade,
 )
 from tests.helpers.node_context import FIRST, Unsaved, context, empty_store
+from tests.paxos.replica.execution import new_executor
 
 OPEN = OpenSession("c1", 7, 1000)
 LATER = Ballot(3, "p1")
@@ -55,7 +54,7 @@ class Stage:
         self.time = members.time
         # Tests set the log clock themselves, so the proposer's time is frozen.
         self.proposer = LogProposer(LOG, context(settings=SETTINGS), empty_store())
-        self.executor = Executor({"void": Void(), "kv": Void()})
+        self.executor = new_executor({"void": Void(), "kv": Void()})
         self.handler = OperationHandler(members, self.proposer, self.executor)
         if leads:
             self.handler.handle("p1", Elected(FIRST, 0))
@@ -604,7 +603,7 @@ def test_an_exception_is_sent_only_after_a_check_also_to_a_client_that_asks_agai
     monkeypatch.setattr(Void, "execute", lambda _, command: b"%d" % int(command))
     stage = Stage()
     stage.open()
-    stage.execute(1, Upgrade(4), operation(1, b"x"), operation(2, b"2"))
+    stage.execute(1, operation(1, b"x"), operation(2, b"2"))
     raised = stage.executor.sessions.find(1).result_of(operation(1))
     held = sending_local(SendAfterCheck((("c1", raised),)))
     assert stage.handler.flush() == sending("c1", Results((Result(1, 2, ResultKind.DONE, (b"2",)),), 2)) + held

@@ -26,13 +26,12 @@ from redpaxos.paxos.messages.local import (
 )
 from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read, ReadIndex, ReadIndexReply
 from redpaxos.paxos.messages.wire import Promise, Result, ResultKind, Results
-from redpaxos.paxos.replica.executor import Executor
 from redpaxos.paxos.requests.queries import CONFIRM, CONTINUE, DEMAND, QueryHandler
 from redpaxos.paxos.requests.watches import Watchers
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Batch, Command, Operations
 from tests.helpers.node_context import FIRST, Unsaved, context, empty_store
-from tests.paxos.replica.execution import MuteError
+from tests.paxos.replica.execution import MuteError, new_executor
 
 READ = Read(5, "counter", b"?", linearizable=True)
 RESULT = ("c", Result(1, 1, ResultKind.DONE, (b"",)))
@@ -63,7 +62,7 @@ class Stage:
     def __init__(self, proposer: LogProposer | None = None, waiting_bytes: int = Settings().waiting_bytes) -> None:
         self.counter = Counter()
         settings = Settings(waiting_bytes=waiting_bytes)
-        self.executor = Executor({"counter": self.counter})
+        self.executor = new_executor({"counter": self.counter})
         self.time = CycleTime()
         self.handler = QueryHandler(context(settings=settings, time=self.time), self.executor, 0, proposer)
 
@@ -160,7 +159,7 @@ def test_a_session_read_waits_for_what_its_client_has_seen_elsewhere() -> None:
 
 
 def test_an_answer_names_the_slots_that_it_reflects_even_if_the_machine_is_ahead() -> None:
-    executor = Executor({"counter": Counter()})
+    executor = new_executor({"counter": Counter()})
     handler = QueryHandler(context(), executor, 0)
     for slot in range(2):
         executor.execute(slot, Batch(FIRST, ()))
@@ -171,7 +170,7 @@ def test_an_answer_names_the_slots_that_it_reflects_even_if_the_machine_is_ahead
 
 def test_the_answer_to_a_watch_names_the_slots_that_it_reflects() -> None:
     counter = Counter()
-    executor = Executor({"counter": counter})
+    executor = new_executor({"counter": counter})
     handler = QueryHandler(context(), executor, 0)
     waiting = Read(5, "counter", b"?", linearizable=False, waits=True)
     assert handler.handle("c", waiting) == NOTHING
@@ -210,7 +209,7 @@ def test_an_error_of_a_query_affects_only_its_client(question: bytes, reason: by
     stage = Stage()
     helpless = Helpless()
     helpless.changes = 1
-    handler = QueryHandler(context(), Executor({"counter": helpless}), 0)
+    handler = QueryHandler(context(), new_executor({"counter": helpless}), 0)
     (sent,) = handler.handle("c", Read(5, "counter", question, linearizable=False, waits=waits)).send
     assert isinstance(sent.message, Answer)
     if question == b"never" and not waits:
@@ -488,14 +487,6 @@ def test_a_demand_is_forwarded_immediately_and_does_not_wait_among_the_queries()
     stage = Stage()
     stage.execute(0)
     assert stage.ask(DEMAND, "p3") == sending_local(SlotsAwaited(1))
-
-
-def test_the_reply_to_a_demand_does_not_count_as_a_late_reply() -> None:
-    stage = Stage()
-    stage.handler.handle("p1", Following("p2"))
-    assert stage.handler.handle("p2", ReadIndexReply(DEMAND.number, 0)) == NOTHING
-    stage.ask()
-    assert stage.wait(5).send == (refused(),)
 
 
 def test_a_read_that_waits_too_long_for_a_slot_is_refused() -> None:

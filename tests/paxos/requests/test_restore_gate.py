@@ -47,6 +47,7 @@ from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.restore_gate import RestoreGate
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.slots.reading import entries_from
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import Append, Batch, Command, OpenSession, Operations, Upgrade
 from tests.helpers.node_context import FIRST, context, empty_store, end_cycle
@@ -67,9 +68,8 @@ LAST_STEP = operation(2, Restore("x", 1, is_last=True))
 class Node:
     """The log's roles on a store, with a session for the client "restore"."""
 
-    def __init__(self, assemble=assemble_proposer, release=RESTORE_GATE_RELEASE):
+    def __init__(self, assemble=assemble_proposer, release=RELEASE):
         self.store, self.context, self.assemble = empty_store(), context("p3"), assemble
-        self.context.releases.cluster = release
         self.context.cluster_id.known = "0123456789abcdef"
         self.restart()
         self.learn(Upgrade(release), OpenSession("restore", 1, 60_000))
@@ -300,7 +300,7 @@ def test_an_operation_in_flight_leaves_a_users_machine_unchanged():
     executor = Executor({KEY_VALUE: KeyValue(), "mine": KeyValue()})
     executor.execute(0, Batch(FIRST, (OpenSession("restore", 1, 60_000), Upgrade(4), FIRST_STEP)))
     put = operation(2, Put("a", b""), "mine")
-    ((_, result),) = executor.execute(1, Batch(FIRST, (Upgrade(RESTORE_GATE_RELEASE), put)))
+    ((_, result),) = executor.execute(1, Batch(FIRST, (Upgrade(RELEASE), put)))
     assert (result.kind, executor.machines["mine"].revision) == (ResultKind.REFUSED, 0)
 
 
@@ -337,7 +337,6 @@ def test_a_replica_without_state_skips_the_same_commands_and_hides_restored_entr
 
 def test_the_fast_path_leaves_requests_to_the_gate():
     node = Node()
-    node.context.releases.executed = RESTORE_GATE_RELEASE
     node.lead()
     node.choose(node.receive(Propose((OpenSession("c", 1, 60_000),))))
     fast_path = LeaderFastPath(node.context, node.roles)

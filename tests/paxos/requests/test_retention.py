@@ -14,14 +14,15 @@ from redpaxos.paxos.messages.wire import (
     Promise,
     Vote,
 )
-from redpaxos.paxos.releases import ID_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.slots.placeholders import trimmed_value
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Horizon, Truncated
 from redpaxos.paxos.values import Command, Trim, Upgrade
 from tests.helpers.node_context import FIRST
+from tests.paxos.replica.stored_slots import number_from_store
 from tests.paxos.requests.retention_node import DAY, Node, command, leading
 
 
@@ -53,14 +54,13 @@ def test_an_empty_log_can_begin_later():
 
 def test_a_new_cluster_answers_a_trim_and_begins_later_before_its_first_write():
     leader = Node(assemble_proposer, "p1")
-    leader.context.releases.turn_to(ID_RELEASE)  # Deciding the cluster's id uses no slot.
     leader.receive(StartCampaign(ZERO))
     for acceptor in ("a1", "a2"):
         leader.receive(Promise(FIRST, 0, END_SLOT, ()), acceptor)
     assert leader.receive(TrimLog(7, 1, False), "c") == [LogStart(7, 1, 1)]
     assert leader.replica.next_slot == 0
     leader.receive(TrimLog(7, 500, True), "c")
-    assert leader.replica.executor.release == ID_RELEASE
+    assert leader.replica.executor.release == RELEASE
     leader.restart()
     assert leader.replica.next_revision == 500
 
@@ -122,7 +122,7 @@ def test_a_replica_that_skips_expired_ids_takes_the_revisions_from_the_others():
     assert [leader.store.revision_of(LOG, name) for name in "ab"] == [None, 2]
     late.learn_from(leader)
     late.learn_from(leader)
-    late.receive(Decided(FIRST, 0, encode_batch(FIRST, (Upgrade(2),))))
+    late.receive(Decided(FIRST, 0, encode_batch(FIRST, (Upgrade(RELEASE),))))
     assert late.replica.next_slot == 0, "its store has moved on, so it executes nothing before it restarts"
     late.restart()
     assert late.replica.is_without_state
@@ -133,7 +133,7 @@ def test_a_replica_that_skips_expired_ids_takes_the_revisions_from_the_others():
     assert late.replica.next_slot == 4, "it cannot know that the slot repeats an id"
     for _ in range(2):
         late.learn_from(leader)
-    late.receive(Decided(FIRST, 6, encode_batch(FIRST, (command("b"), command("a")))))
+    number_from_store(late, command("b"), command("a"))
     assert late.read(3) == [(3, "c"), (4, "d"), (5, "a")]
 
 

@@ -12,6 +12,7 @@ from redpaxos.paxos.messages.log import TrimLog
 from redpaxos.paxos.messages.wire import AskReport, Echo, Report
 from redpaxos.paxos.requests.retention import Retention
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import PeerStore
 from redpaxos.paxos.values import Command
 from tests.helpers.node_context import MEMBERS
@@ -19,7 +20,6 @@ from tests.paxos.requests.retention_node import DAY, command, leading, report
 
 ONLY_ACCEPTS = report(Settings(), "acceptor", ("acceptor",))
 ACCEPTOR_BESIDE_PROPOSER = report(Settings(), "acceptor")
-OLD_PROPOSER = report(None, priority=1)
 # Each keeps the last two of the six entries, which have ten bytes each.
 LIMITS = [{"retention_entries": 2}, {"retention_bytes": 20}, {"retention_days": 2.5}]
 
@@ -147,7 +147,7 @@ def test_proposers_that_are_not_members_vote():
 def test_nodes_that_never_lead_do_not_vote():
     learner = report(Settings(), "learner", ("learner",))
     leader = Leader(retention_entries=2)
-    leader.node.context.releases.offered["l1"] = 8
+    leader.node.context.releases.offered["l1"] = RELEASE
     assert leader.run(4, a1=proposer(priority=0), a2=proposer(priority=0), l1=learner) == 5
     assert Leader(retention_entries=2).run(a1=proposer(priority=0, retention_entries=2), a2=proposer()) == 1
 
@@ -165,7 +165,7 @@ def test_a_new_leader_waits_for_a_silent_node_until_it_counts_as_down(known_as):
     if known_as == "member":
         leader.others["a1"] = None
     elif known_as == "sender":
-        leader.node.context.releases.offered["p2"] = 8
+        leader.node.context.releases.offered["p2"] = RELEASE
     else:
         leader.node.store.write([PeerStore("p2/log", "store-2")], sync=True)
     assert leader.run(10) == 1
@@ -199,12 +199,6 @@ def test_a_vote_from_an_earlier_poll_does_not_count():
     assert leader.run() == 5
     leader.node.propose(command("g"))
     assert leader.run(a1=proposer(), a2=proposer()) == 5
-
-
-def test_nodes_that_do_not_report_their_settings_vote_to_keep_everything():
-    assert Leader(retention_entries=2).run(a1=OLD_PROPOSER, a2=OLD_PROPOSER) == 1
-    assert Leader(retention_entries=2).run(4, a1=OLD_PROPOSER, a2=proposer(retention_entries=2)) == 5
-    assert Leader(retention_entries=2).run(a1=OLD_PROPOSER, a2=proposer()) == 1
 
 
 @pytest.mark.parametrize("text", [b"\xff", b"[]", b"[" * 100_000, proposer(retention_entries=-1).json], ids=range(4))

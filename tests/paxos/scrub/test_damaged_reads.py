@@ -12,7 +12,6 @@ from redpaxos.paxos.messages.local import HEARTBEAT, Begin, DamageFound, Expired
 from redpaxos.paxos.messages.log import ReadSlots
 from redpaxos.paxos.messages.membership import AskState
 from redpaxos.paxos.messages.wire import Accept, AskChosen, AskVotes, Heartbeat, Prepare, ReadLog
-from redpaxos.paxos.releases import STORE_CHECK_RELEASE
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
@@ -41,7 +40,6 @@ def store():
         (assemble_learner, LEARNED, AskChosen(0)),
         (assemble_learner, LEARNED, ReadLog(1, 1)),
         (assemble_learner, LEARNED, ReadSlots(1, 0)),
-        (assemble_learner, LEARNED, ReadBackup(number=1, backup=1, section=Section.LOG, position=1)),
     ],
 )
 def test_a_request_for_a_damaged_row_gets_no_answer(store, assemble, damage, message):
@@ -54,7 +52,7 @@ def test_a_request_for_a_damaged_row_gets_no_answer(store, assemble, damage, mes
 def test_a_backup_that_waits_for_repairs_is_told_which_revision_is_damaged(store):
     roles = assemble_learner(context("a1"), LOG, store)
     assert store.flip_bit(LEARNED)
-    effects = roles.handle("a2", ReadBackup(number=1, backup=1, section=Section.LOG, position=1, release=9))
+    effects = roles.handle("a2", ReadBackup(number=1, backup=1, section=Section.LOG, position=1))
     assert [sent.message.problem for sent in effects.send] == ["a damaged copy of revision 1 of the log"]
     assert effects.send_local == (DamageFound(LEARNED),)
 
@@ -63,8 +61,6 @@ def test_a_heartbeat_makes_the_last_vote_of_a_quiet_log_repairable(store):
     node = context("a1")
     roles = assemble_acceptor(node, LOG, store)
     keep(store, roles.handle("p1", Accept(FIRST, 2, batch(), 2)))
-    assert not roles.handle("p1", Heartbeat(FIRST, 3)).persist
-    node.releases.cluster = STORE_CHECK_RELEASE
     keep(store, roles.handle("p1", Heartbeat(FIRST, 3)))
     assert not roles.handle("p1", Heartbeat(FIRST, 3)).persist
     last_vote = Damage("vote", LOG, 2)

@@ -10,7 +10,6 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
 from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, VoteCopy
-from redpaxos.paxos.releases import STORE_CHECK_RELEASE
 from redpaxos.paxos.scrub.copies import send_learned, send_vote
 from redpaxos.paxos.scrub.repair import FAILED_ATTEMPT_COUNT, REPAIR, Repair
 from redpaxos.paxos.slots.rewriting import compacted, reduced, without_values
@@ -45,7 +44,6 @@ def asking(damage, *records, membership=None):
     store = store_with(*records)
     assert store.flip_bit(damage)
     node = context("a1", membership=membership)
-    node.releases.cluster = STORE_CHECK_RELEASE
     repair = Repair(node, store)
     assert REPAIR in started(repair.add(damage))
     assert said(repair.expired()) == [AskCopy(LOG, 0)]
@@ -75,7 +73,7 @@ def test_a_purged_value_never_becomes_a_vote():
 
 def test_a_slot_without_entries_is_a_vote_only_if_it_is_not_purged():
     repair, store = asking(VOTE)
-    purged = without_values(replace(ROW, command_count=0), 2, store, keeps_all_digests=False)
+    purged = without_values(replace(ROW, command_count=0), 2, store)
     assert repair.take("a2", replace(PURGED_COPY, row=LearnedRow(CHOSEN, purged, 1, 0))).persist == ()
     assert repair.take("a3", replace(PURGED_COPY, row=LearnedRow(CHOSEN, VALUE, 1, 0))).persist
 
@@ -146,13 +144,6 @@ def test_a_copy_that_lacks_something_is_taken_only_if_this_store_needs_no_more(c
 def test_a_log_that_must_truncate_before_its_repair_asks_for_the_snapshot_reports(copy, own, asks):
     repair, _ = asking(LEARNED, *own)
     assert said(repair.take("a2", copy)) == ([AskCopy(LOG, 0, wants_vote=True)] if asks else [])
-
-
-def test_nothing_is_sent_before_the_upgrade_is_finalized():
-    repair = Repair(context("a1"), store_with())
-    repair.add(VOTE)
-    effects = repair.expired()
-    assert (effects.send, list(started(effects)), list(repair.damaged)) == ((), [REPAIR], [VOTE])
 
 
 def answer_always(repair, answers):

@@ -15,6 +15,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Transaction,
     decode_result,
 )
+from redpaxos.paxos.releases import CHECKSUM_RELEASE
 from tests.paxos.machines.kv.stores import Store, filled
 
 VALUE = b"1234567"
@@ -140,9 +141,11 @@ def test_a_digest_covers_a_limited_number_of_bytes(
     digested_bytes: int, is_same: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("redpaxos.paxos.machines.kv.store._DIGESTED_BYTES", digested_bytes)
-    one, other = of_equal_size(), Store()
-    for key in "axcd":
-        other.do(Put(key, VALUE))
+    # From CHECKSUM_RELEASE on, the checksum of all writes would show the difference anyway.
+    one, other = (Store(release=CHECKSUM_RELEASE - 1) for _ in range(2))
+    for key, other_key in zip("abcd", "axcd", strict=True):
+        one.do(Put(key, VALUE))
+        other.do(Put(other_key, VALUE))
     assert (one.machine.digest() == other.machine.digest()) == is_same
     other.do(Put("e", VALUE))
     one.do(Put("f", VALUE))

@@ -36,8 +36,7 @@ def keys_in(answer):
 
 @pytest.mark.parametrize("command", [Add("a", 1), ClaimFree(Free(""))])
 def test_add_and_claim_are_rejected_before_finalization(command):
-    store = Store()
-    store.machine.turn_to(CLAIM_RELEASE - 1)
+    store = Store(release=CLAIM_RELEASE - 1)
     store.do(Put("a", b"1"))
     assert store.do(command) == decode_result(store.machine.execute(b"garbage"))
     assert store.ask(Free("")) == store.ask(Range("")) == Found((Item("a", b"1", 1, 1, 1),), 1)

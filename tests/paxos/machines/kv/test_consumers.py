@@ -13,7 +13,7 @@ from redpaxos.paxos.machines.kv.consumers import (
 )
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.paxos.machines.kv.messages import Put, encode
-from redpaxos.paxos.machines.kv.store import KeyValue
+from tests.paxos.machines.kv.stores import new_store
 
 
 def record_of(**stragglers):
@@ -45,7 +45,7 @@ def test_a_resumed_stream_rejoins_its_shard_and_a_parked_one_stays():
 
 
 def test_a_store_lists_its_readable_consumers():
-    store = KeyValue()
+    store = new_store()
     keys = {
         f"a{CLAIMS}1": b"host:1",
         f"a{PROGRESS}7": encode(progress(15)),
@@ -62,7 +62,7 @@ def test_a_store_lists_its_readable_consumers():
 def test_only_a_present_worker_counts_as_blocked():
     record = record_of()
     record.blocked = [1, 7]
-    store = KeyValue()
+    store = new_store()
     store.execute(encode(Put(f"{CONSUMER_PREFIX}a{CLAIMS}1", b"host:1")))
     store.execute(encode(Put(f"{CONSUMER_PREFIX}a{RECORD}", encode(record))))
     assert [each.blocked_count for each in store.consumers()] == [1]

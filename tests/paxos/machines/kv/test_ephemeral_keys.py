@@ -22,6 +22,7 @@ from redpaxos.paxos.machines.kv.messages import (
     encode,
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
+from tests.paxos.machines.kv.stores import new_store
 
 
 def do(store: KeyValue, session: int, *commands: KeyValueCommand) -> list[KeyValueResult]:
@@ -43,7 +44,7 @@ def changes(store: KeyValue, first_revision: int) -> tuple[Change, ...]:
 
 
 def test_a_session_that_ends_removes_its_own_ephemeral_keys_at_one_revision() -> None:
-    store = KeyValue()
+    store = new_store()
     do(store, 1, Put("b", b"1", ephemeral=True), Put("stays", b""), Put("a", b"2", ephemeral=True))
     do(store, 2, Put("c", b"", ephemeral=True))
     store.end_session(1)
@@ -53,14 +54,14 @@ def test_a_session_that_ends_removes_its_own_ephemeral_keys_at_one_revision() ->
 
 
 def test_a_key_that_is_not_ephemeral_outlives_its_session() -> None:
-    store = KeyValue()
+    store = new_store()
     do(store, 1, Put("a", b"", previous=True), Transaction((), (Put("b", b""),), ()), CompareAndSet("c", 0, b""))
     store.end_session(1)
     assert keys(store) == ["a", "b", "c"]
 
 
 def test_the_end_of_a_session_without_ephemeral_keys_has_no_revision() -> None:
-    store = KeyValue()
+    store = new_store()
     do(store, 1, Put("a", b""))
     store.end_session(1)
     store.end_session(7)
@@ -68,7 +69,7 @@ def test_the_end_of_a_session_without_ephemeral_keys_has_no_revision() -> None:
 
 
 def test_an_ephemeral_item_names_its_session() -> None:
-    store = KeyValue()
+    store = new_store()
     do(store, 7, CompareAndSet("a", 0, b"x", ephemeral=True))
     assert decode_result(store.query(encode(Get("a")))) == Found((Item("a", b"x", 1, 1, 1, 7),), 1)
 
@@ -86,7 +87,7 @@ def test_an_ephemeral_item_names_its_session() -> None:
     ],
 )
 def test_the_latest_write_decides_which_session_a_key_ends_with(later: tuple[KeyValueCommand, ...]) -> None:
-    store = KeyValue()
+    store = new_store()
     do(store, 1, Put("a", b"1", ephemeral=True))
     do(store, 2, *later)
     store.end_session(1)
@@ -99,7 +100,7 @@ def test_the_latest_write_decides_which_session_a_key_ends_with(later: tuple[Key
 
 
 def test_a_restored_store_knows_the_session_of_each_ephemeral_key() -> None:
-    store, restored = KeyValue(), KeyValue()
+    store, restored = new_store(), new_store()
     do(store, 1, Put("a", b"", ephemeral=True), Put("b", b""))
     restored.restore(store.snapshot())
     for each in (store, restored):
@@ -109,7 +110,7 @@ def test_a_restored_store_knows_the_session_of_each_ephemeral_key() -> None:
 
 
 def test_a_key_removed_with_its_session_cannot_be_deleted_again() -> None:
-    store = KeyValue()
+    store = new_store()
     do(store, 1, Put("a", b"", ephemeral=True))
     store.end_session(1)
     assert do(store, 2, Delete("a")) == [Deleted(2, 0)]

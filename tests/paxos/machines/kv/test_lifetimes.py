@@ -28,6 +28,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.kv.traits import written_bytes
+from redpaxos.paxos.storage.formats import RELEASE
 from tests.paxos.machines.kv.lifetime_commands import BRIEF, NEW_COMMANDS
 
 
@@ -41,7 +42,7 @@ def ask(store, question):
 
 def turned(*commands):
     store = KeyValue()
-    store.turn_to(5)
+    store.turn_to(RELEASE)
     for command in commands:
         do(store, command)
     return store

@@ -34,6 +34,7 @@ from redpaxos.paxos.machines.kv.messages import (
 )
 from redpaxos.paxos.machines.kv.quota import SLOT_GROWTH_BYTES
 from redpaxos.paxos.messages.codec import FRAME_BYTES
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import MAX_OPERATION_COUNT
 from tests.paxos.machines.kv.stores import Store
 
@@ -43,9 +44,8 @@ KEY_BYTES = 300
 NEVER = Condition("a", Subject.VERSION, "=", 99)
 
 
-def turned(release=5):
-    store = Store()
-    store.machine.turn_to(release)
+def turned(release=RELEASE):
+    store = Store(release=release)
     store.machine.enter_session(7)
     return store
 
@@ -238,7 +238,6 @@ def test_before_finalization_a_store_refuses_a_quota_and_writes_what_release_4_w
 
 def test_an_exempt_transaction_bypasses_the_quota_but_its_keys_count():
     store = full()
-    store.machine.turn_to(6)
     assert is_rejected(store.do(txn(Put("d", VALUE))))
     assert not store.do(ExemptTransaction((NEVER,), (Put("e", VALUE),), ())).succeeded
     assert store.do(ExemptTransaction((), (Put("d", VALUE),), ())).succeeded

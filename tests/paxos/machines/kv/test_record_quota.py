@@ -5,6 +5,7 @@ import pytest
 from redpaxos.paxos.machines.kv import messages as kv
 from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
 from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.storage.formats import RELEASE
 
 MIB = 1024 * 1024
 
@@ -26,7 +27,7 @@ def exempt(*writes):
     return kv.ExemptTransaction((), writes, ())
 
 
-def store_after(*commands, release=9):
+def store_after(*commands, release=RELEASE):
     store = KeyValue()
     store.turn_to(release)
     store.enter_session(1)

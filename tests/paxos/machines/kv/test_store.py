@@ -32,8 +32,7 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_result,
     encode,
 )
-from redpaxos.paxos.machines.kv.store import KeyValue
-from tests.paxos.machines.kv.stores import Store, filled
+from tests.paxos.machines.kv.stores import Store, filled, new_store
 
 
 def result_of(command: KeyValueCommand) -> KeyValueResult:
@@ -235,7 +234,7 @@ def test_a_transaction_stops_reading_at_its_size_limit() -> None:
 
 
 def test_an_invalid_command_is_malformed_and_changes_nothing() -> None:
-    machine = KeyValue()
+    machine = new_store()
     too_many = encode(Transaction((), (Get("a"),) * 129, ()))
     for command in (
         b"",
@@ -363,7 +362,7 @@ def test_the_store_and_its_history_agree_with_a_dict(writes: list[Put | Delete |
 
 def test_a_malformed_command_has_the_same_result_at_any_stack_depth() -> None:
     def at(depth: int, command: bytes) -> bytes:
-        return KeyValue().execute(command) if depth == 0 else at(depth - 1, command)
+        return new_store().execute(command) if depth == 0 else at(depth - 1, command)
 
     for nesting in (1, 900, 950, 960, 970, 980, 5000):
         command = b"\x95\x01\xa1k\xc4\x01v\xc2" + b"\x91" * nesting + b"\xc0"
@@ -379,7 +378,7 @@ def test_stores_with_different_values_have_different_digests() -> None:
 
 
 def test_a_restored_store_has_the_digest_of_the_original() -> None:
-    store, again = filled("a", "b"), KeyValue()
+    store, again = filled("a", "b"), new_store()
     store.do(Delete("a"))
     again.restore(store.machine.snapshot())
     assert again.digest() == store.machine.digest()
