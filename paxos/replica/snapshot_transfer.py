@@ -262,7 +262,7 @@ class SnapshotTransfer:
         return (page.slot, page.number, page.begin) == (copier.slot, copier.next_number, len(self._content))
 
     def _is_incomplete(self, part: SnapshotPart) -> bool:
-        """Return whether this part begins the snapshot of an older node that lacks one of this node's machines."""
+        """Return whether this part begins a snapshot whose replica has skipped calls to one of this node's machines."""
         return part.number == 0 and not self._machines.isdisjoint(skipped_machines(part.content))
 
     def _drop_page(self, page: SnapshotPage) -> Effects:

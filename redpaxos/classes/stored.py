@@ -258,7 +258,7 @@ class StoredClass(ClassMachine):
     def snapshot(self) -> Iterator[bytes]:
         """Return the state in parts. A class that was never called has no parts, so any version can restore it."""
         if self._old is not None:
-            # Before finalization, save the same snapshot as release 4, even for a class that was never called.
+            # In an old log, save the same snapshot as release 4, even for a class that was never called.
             is_needed = self.has_old_state or self._release < CHANGES_RELEASE
             return self._old.snapshot() if is_needed else iter(())
         tables = self._copy_of_tables()

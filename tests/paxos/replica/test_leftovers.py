@@ -9,7 +9,8 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Begin, Chosen, Expired
 from redpaxos.paxos.replica.replica import FREE, Replica
 from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.values import Action, CloseSession, OpenSession, Operations
+from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.paxos.values import Action, CloseSession, OpenSession, Operations, Upgrade
 from tests.helpers.node_context import FIRST, empty_store, end_cycle
 
 DELETE = Delete("k", prefix=True)
@@ -26,7 +27,7 @@ class Node:
     def __init__(self) -> None:
         self.storage, self.machine = empty_store(), KeyValue()
         self.replica = Replica(LOG, self.storage, {KEY_VALUE: self.machine})
-        self.execute(OpenSession("c", 1, 1000))
+        self.execute(Upgrade(RELEASE), OpenSession("c", 1, 1000))
         self.machine.enter_session(1)
         for number in range(5000):
             self.machine.execute(encode(Put(f"k{number}", b"", ephemeral=True)))

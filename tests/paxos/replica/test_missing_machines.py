@@ -17,13 +17,16 @@ from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshots import Snapshots
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.slots.batch import decode_batch, encode_batch
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
 from tests.helpers.machines import Sum
 from tests.helpers.node_context import FIRST, context, empty_store
 from tests.paxos.replica.stored_slots import numbered_page
 
-START = (Upgrade(6), OpenSession("c", 1, 60_000))
+START = (Upgrade(RELEASE), OpenSession("c", 1, 60_000))
+# Under this release, a node could lead without a machine that the log had called.
+OLD_START = (Upgrade(6), OpenSession("c", 1, 60_000))
 CALL = Operations(1, 2, 0, "sum", (b"5",))
 BEGIN_RESTORE = Operations(1, 1, 0, KEY_VALUE, (encode(Restore("backup", 0)),))
 LOAD = Operations(1, 2, 0, LOADER, (encode(LoadPiece("sum", 0, encode(Image(5, [b"5"], [], True)), True)),))
@@ -33,7 +36,7 @@ USES = {
     "conversion": (ClassChange(Operations(0, 0, 0, "sum", ()), b"", 0),),
     "restore": (BEGIN_RESTORE, LOAD),
 }
-CHECKED_CALL = (*START, CALL, DigestRequest())
+CHECKED_CALL = (*OLD_START, CALL, DigestRequest())
 
 
 class Silent(Sum):
@@ -134,7 +137,7 @@ def test_a_snapshot_lists_a_bounded_number_of_skipped_machines():
 @pytest.mark.parametrize(("actions", "abandoned_end"), [((CALL, Upgrade(9)), 2), ((Upgrade(9), CALL), 0)])
 def test_only_a_call_before_release_9_may_have_been_abandoned(actions, abandoned_end):
     with pytest.raises(MissingMachineError) as raised:
-        replayed(START, actions)
+        replayed(OLD_START, actions)
     assert raised.value.abandoned_end == abandoned_end
 
 
@@ -143,9 +146,9 @@ def store_with_copied_snapshot(*later_actions):
     store = empty_store()
     leader = Executor({KEY_VALUE: KeyValue(), "other": Sum()})
     leader.use.uncalled.clear()
-    for slot, actions in enumerate(((*START, CALL), later_actions)):
+    for slot, actions in enumerate(((*OLD_START, CALL), later_actions)):
         store.write((Learned(LOG, slot, FIRST, encode_batch(FIRST, actions), 1, 0, ()),), sync=True)
-    leader.execute(0, decode_batch(encode_batch(FIRST, (*START, CALL))))
+    leader.execute(0, decode_batch(encode_batch(FIRST, (*OLD_START, CALL))))
     snapshots = Snapshots(LOG, store, Settings())
     effects = snapshots.begin_saving(leader, 1)
     while effects.save:

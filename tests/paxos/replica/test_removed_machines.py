@@ -12,6 +12,7 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Chosen
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.storage.snapshot import Origin, SnapshotWriter
 from redpaxos.paxos.values import DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
@@ -40,9 +41,10 @@ class Switch:
 class Stage:
     """A replica with a key, and with a switch until it restarts without it."""
 
-    def __init__(self):
+    def __init__(self, release=RELEASE):
         self.store = empty_store()
         self.restart("switch")
+        self.execute(Upgrade(release))
         self.execute(OpenSession("c", 1, 1000))
         self.call(KEY_VALUE)
 
@@ -66,7 +68,7 @@ class Stage:
             parts += more
         if is_release_4:
             origin = replace(msgspec.msgpack.decode(parts[-1].content, type=Origin), unused_machines=None)
-            writer = SnapshotWriter(parts[0].slot, (part.content for part in parts[:-1]), origin)
+            writer = SnapshotWriter(parts[0].slot, (part.content for part in parts[:-1]), origin, release=4)
             parts = [writer.next_part() for _ in parts]
         for part in parts:
             self.store.snapshot_file.save(part)
@@ -118,7 +120,7 @@ def test_a_machine_that_got_its_state_without_a_call_cannot_be_removed():
 
 @pytest.mark.parametrize(("call_count", "unused"), [(0, ("switch",)), (1, ())])
 def test_after_a_release_4_snapshot_the_state_shows_whether_a_machine_was_called(call_count, unused):
-    stage = Stage()
+    stage = Stage(release=4)
     for _ in range(call_count):
         stage.call("switch")
     stage.save_and_truncate(is_release_4=True)
@@ -133,13 +135,13 @@ STEPS = {
     "save": Stage.save,
     "lead": lambda stage: stage.execute(DigestRequest(), Ballot(stage.replica.next_slot, FIRST.node)),
     "follow": lambda stage: stage.execute(DigestRequest(), Ballot(stage.replica.next_slot, "p2")),
-    "upgrade": lambda stage: stage.execute(Upgrade(9)),
+    "upgrade": lambda stage: stage.execute(Upgrade(RELEASE)),
     "check": lambda stage: stage.execute(MajorityDigest(stage.replica.next_slot - 1, 1)),
 }
 
 
 def after(history):
-    stage = Stage()
+    stage = Stage(release=6)
     for step in history.split():
         STEPS[step](stage)
     return stage

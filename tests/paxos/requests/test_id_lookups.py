@@ -8,7 +8,6 @@ import pytest
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.machines.kv.hidden import IMPORT_PREFIX, RECORD_PREFIX
 from redpaxos.paxos.machines.kv.messages import Put, encode
-from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.local import Chosen, Deposed, JsonRead
 from redpaxos.paxos.messages.log import IdPosition, LookUpId, Selection
 from redpaxos.paxos.published.address import is_read
@@ -18,6 +17,7 @@ from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Command, Trim, Upgrade
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch
+from tests.paxos.machines.kv.stores import new_store
 from tests.paxos.requests.read_leader import NO_LEADER, TIMER, Leader
 
 
@@ -92,7 +92,7 @@ def test_an_invalid_lookup_is_refused(fields: dict[str, Any], reason: str) -> No
 
 
 def test_a_record_or_a_first_batch_shows_that_an_id_is_a_producers():
-    keys = KeyValue()
+    keys = new_store()
     for key in (f"{RECORD_PREFIX}a", f"{IMPORT_PREFIX}b"):
         keys.execute(encode(Put(key, b"1")))
     handler = IdLookupHandler(Leader(batch(Command("c#1", b"1"))).store, keys)

@@ -11,6 +11,7 @@ from redpaxos.paxos.published.announcements import chosen_text
 from redpaxos.paxos.requests.json_reads import NEXT_READ
 from redpaxos.paxos.requests.queries import EndConfirmed
 from redpaxos.paxos.slots.batch import encode_batch
+from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Command, Entry, Trim, Upgrade
 from tests.helpers.node_context import (
     BLUE,
@@ -68,7 +69,9 @@ def test_pages_are_bounded_in_entries_and_bytes(value_bytes, slot_size, limit, p
 
 @pytest.mark.parametrize("first_revision", [2, 3])
 def test_a_read_of_a_trimmed_revision_reports_the_start_of_the_log(first_revision: int) -> None:
-    leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED), encode_batch(FIRST, [Trim(first_revision, 1)]))
+    leader = Leader(
+        encode_batch(FIRST, [Upgrade(RELEASE)]), batch(BLUE, RED), encode_batch(FIRST, [Trim(first_revision, 1)])
+    )
     reason = f"revision 1 is trimmed: the log begins at revision {first_revision}"
     assert leader.read(1, "r") == {"read": 1, "reason": reason, "first_revision": first_revision, "id": "r"}
     page = leader.read(first_revision)
@@ -77,7 +80,7 @@ def test_a_read_of_a_trimmed_revision_reports_the_start_of_the_log(first_revisio
 
 @pytest.mark.parametrize(("first_revision", "revisions"), [(2, [2]), (3, [])])
 def test_revision_0_is_the_oldest_entry_when_the_page_is_made(first_revision: int, revisions: list[int]) -> None:
-    leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED))
+    leader = Leader(encode_batch(FIRST, [Upgrade(RELEASE)]), batch(BLUE, RED))
     assert leader.cycle(JsonRead(Selection(0), "me")) == []
     leader.cycle(Chosen(2, FIRST, encode_batch(FIRST, [Trim(first_revision, 1)])))
     (page,) = leader.confirm()
@@ -86,7 +89,7 @@ def test_revision_0_is_the_oldest_entry_when_the_page_is_made(first_revision: in
 
 
 def test_a_page_and_a_trimmed_refusal_include_the_cluster_id() -> None:
-    leader = Leader(encode_batch(FIRST, [Upgrade(6)]), batch(BLUE, RED), encode_batch(FIRST, [Trim(2, 1)]))
+    leader = Leader(encode_batch(FIRST, [Upgrade(RELEASE)]), batch(BLUE, RED), encode_batch(FIRST, [Trim(2, 1)]))
     leader.cluster_id.adopt(CLUSTER_ID)
     assert [leader.read(revision)["cluster_id"] for revision in (1, 2, 99)] == [CLUSTER_ID] * 3
     assert [list(leader.read(revision))[-1] for revision in (1, 2)] == ["first_revision", "end_revision"]

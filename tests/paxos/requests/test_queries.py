@@ -11,7 +11,6 @@ from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Sen
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import Changes, Put, encode
-from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.messages.codec import FRAME_BYTES
 from redpaxos.paxos.messages.local import (
     Deposed,
@@ -31,6 +30,7 @@ from redpaxos.paxos.requests.watches import Watchers
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Batch, Command, Operations
 from tests.helpers.node_context import FIRST, Unsaved, context, empty_store
+from tests.paxos.machines.kv.stores import new_store
 from tests.paxos.replica.execution import MuteError, new_executor
 
 READ = Read(5, "counter", b"?", linearizable=True)
@@ -631,7 +631,7 @@ def test_an_old_watch_is_refused_if_no_leader_is_known() -> None:
 
 
 def test_a_restarted_node_keeps_its_machines_but_not_their_watches() -> None:
-    machines = {"kv": KeyValue()}
+    machines = {"kv": new_store()}
     former, later = (Watchers(machines, 1000, CycleTime()) for _ in range(2))
     for watchers in (former, later):
         watchers.add(("c", 1), "kv", encode(Changes("a", 1)), 9)
