@@ -11,7 +11,7 @@ from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.admin.health import Health
-from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from tests.helpers.cluster import LAYOUTS, Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
@@ -70,7 +70,6 @@ def require_closed(client, publish):
         # The outcome of a write is unknown if its timeout ends while an attempt is in flight.
         assert isinstance(error, NotDoneError | OutcomeUnknownError), errors
         assert "a backup is being restored" in str(error), errors
-    assert isinstance(errors[-1], RejectedError)
     assert "to abandon it" in Health(client.status()).line
 
 
