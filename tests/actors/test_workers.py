@@ -9,6 +9,7 @@ import pytest
 
 import redpaxos
 from redpaxos.actors import Acceptor, Learner, Proposer
+from redpaxos.rpc.log_reader import LogReader
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
 from tests.helpers.cluster import eventually
 
@@ -65,13 +66,13 @@ def test_the_next_learner_resumes_and_the_decree_is_not_delivered(network, propo
 
 def test_a_worker_waits_for_its_cluster_and_warns_once(network, monkeypatch, caplog):
     attempts = []
-    require_release = redpaxos.rpc.thread.ClientThread.require_release
+    confirmed = LogReader.confirmed
 
-    def impatient(thread, release, what, timeout):
-        attempts.append(what)
-        require_release(thread, release, what, 0.01 if len(attempts) < 4 else timeout)
+    def impatient(reader, request, node, timeout, **options):
+        attempts.append(request)
+        return confirmed(reader, request, node, 0.01 if len(attempts) < 4 else timeout, **options)
 
-    monkeypatch.setattr(redpaxos.rpc.thread.ClientThread, "require_release", impatient)
+    monkeypatch.setattr(LogReader, "confirmed", impatient)
     got = SimpleQueue()
     Learner.start(network, 1, [1]).consume("books", Calls.start(got.put), batch=10)
     eventually(lambda: len(attempts) >= 4)
@@ -115,7 +116,7 @@ def test_a_stopping_learner_answers_the_running_call_and_commits_it_before_on_st
     assert seen.get(timeout=SECONDS) == "tea"
     stops = [learner.stop(block=False) for _ in range(2)]
     may_end.set()
-    assert pykka.get_all(stops, timeout=SECONDS) == [True, False]
+    assert pykka.get_all(stops, timeout=SECONDS) == [True, True]  # As in Pykka: it was alive at both calls.
     assert [seen.get_nowait() for _ in range(seen.qsize())] == ["l1", 2]
     with pytest.raises(pykka.ActorDeadError):
         learner.consume("books", Calls.start(handle))

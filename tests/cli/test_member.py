@@ -117,7 +117,6 @@ def test_bootstrap_survives_a_typo_and_a_crash_and_status_names_the_missing_node
 
 @pytest.mark.prove
 def test_a_node_that_starts_empty_before_the_others_waits_once_they_refuse_it(redis_server, tmp_path):
-    """The log is empty, so the cluster finalizes release 3 without the lost member."""
     with Cluster(redis_server, tmp_path, name="early") as cluster, cluster.client() as client:
         cluster.start(options=REJOINS)
         eventually(lambda: client.decide("colour", "green"))

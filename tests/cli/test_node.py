@@ -81,7 +81,7 @@ def test_one_node_of_three_is_not_a_quorum_and_the_proposal_is_not_done(
     """A real node starts, and the proposal has to time out."""
     here = ("--cluster", CLUSTER, "--redis", redis_server.unix_url)
     file = tmp_path / "redpaxos.toml"
-    file.write_text("[settings]\npatience_seconds = 0.4\n")
+    file.write_text("[settings]\nrequest_timeout_seconds = 0.4\n")
     start_node("n1", "--config", str(file)).await_ready()
     checked = redpaxos("status", *here, "--check", "--name", "n1")
     assert (

@@ -24,14 +24,14 @@ def client(monkeypatch):
         reader, retention = nodes.connect(), nodes.connect()
         for number in range(1, 6):
             retention.propose(number)
-        read, beginnings = reader.entries, [2, 3]
+        read, beginnings = reader._stored_entries, [2, 3]  # noqa: SLF001 - both log() and entries() use it.
 
         def entries(*arguments, **options):
             if beginnings:
                 retention.trim(beginnings.pop(0))
             yield from read(*arguments, **options)
 
-        monkeypatch.setattr(reader, "entries", entries)
+        monkeypatch.setattr(reader, "_stored_entries", entries)
         monkeypatch.setattr(Cluster, "connect", lambda *_, **__: nullcontext(reader))
         yield reader
 

@@ -208,4 +208,4 @@ def test_records_have_a_warning_of_their_own(size, limit, is_warned):
 @pytest.mark.parametrize(("days", "count"), [(0, 0), (0.0001, 1), (1 / 24, 0)])
 def test_a_node_warns_if_it_keeps_ids_for_less_than_an_hour(start, caplog, days, count):
     start(f"ids{count}", duplicate_window_days=days)
-    assert caplog.text.count("duplicate_window_days or its alias") == count
+    assert caplog.text.count("duplicate_window_days is only") == count

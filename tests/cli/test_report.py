@@ -48,11 +48,11 @@ def test_without_nodes_it_reports_the_server_and_no_password_or_secret(redpaxos,
     assert report["status"]["line"].startswith("no node responds")
 
 
-def test_the_text_also_has_the_former_name_of_a_setting(redpaxos, tmp_path):
-    (tmp_path / "n1.toml").write_text("[settings]\nkept_entry_count = 5000\n")
+def test_the_text_has_the_changed_settings(redpaxos, tmp_path):
+    (tmp_path / "n1.toml").write_text("[settings]\nretention_entries = 5000\n")
     options = ("--config", str(tmp_path / "n1.toml"), "--redis", f"unix://{tmp_path}/none", "--timeout", "0.2")
     result = redpaxos("report", "--cluster", "demo", *options)
-    assert "settings:\n  retention_entries: 5000\n  kept_entry_count: 5000\n" in result.stdout
+    assert "settings:\n  retention_entries: 5000\nservers:\n" in result.stdout
 
 
 def test_without_redis_it_prints_the_rest_and_why(redpaxos, tmp_path):
@@ -61,8 +61,7 @@ def test_without_redis_it_prints_the_rest_and_why(redpaxos, tmp_path):
     assert "hush" not in result.output
     assert result.stdout.startswith(f"versions:\n  redpaxos: {__version__}\n")
     assert f"servers:\n  {tmp_path}/none:\n    connection: failed: " in result.stdout
-    assert "status:\n  well: false\n  line: " in result.stdout  # The former name, which scripts may search for.
-    assert result.stdout.endswith("\n  healthy: false\n")
+    assert "status:\n  healthy: false\n  line: " in result.stdout
 
 
 @pytest.mark.parametrize("command", ["echo hush", "PASSWORD=hush fetch", "/hush/fetch --token hush"])

@@ -85,7 +85,7 @@ def test_tasks_append_with_conditions(client: Client) -> None:
     asyncio.run(main())
 
 
-def test_a_decision_without_a_count_looks_and_compares_as_in_earlier_releases() -> None:
+def test_comparisons_ignore_the_count_of_a_decision_and_its_repr_omits_zero() -> None:
     plain = Decision("a", (1, "n1"), 0, 1, "id", True, b'"a"')
     counted = msgspec.structs.replace(plain, count=2)
     assert plain == counted

@@ -145,15 +145,6 @@ def test_the_client_for_asyncio_gets_everything(stage):
         assert asyncio.run(read(client)) == VALUES
 
 
-def test_log_works_on_a_subclass_whose_entries_has_the_arguments_of_release_4(stage):
-    class Older(Client):
-        def entries(self, from_revision=1, *, follow=False, node="", timeout=10.0):
-            return super().entries(from_revision, follow=follow, node=node, timeout=timeout)
-
-    with Older(stage.nodes.open_transport(), stage.nodes.name) as client:
-        assert values(client.log(timeout=10.0)) == VALUES
-
-
 def test_a_follower_gets_everything_at_its_start(stage):
     with stage.connect() as client:
         assert values(itertools.islice(client.log(follow=True), 3)) == VALUES

@@ -66,9 +66,8 @@ def test_an_id_that_may_be_of_another_cluster_is_ignored_with_one_warning(config
     assert "REDPAXOS_CLUSTER_ID" in warning
 
 
-@pytest.mark.parametrize("name", ["credentials", "login"])
-def test_secrets_logins_and_the_timeout_are_ignored_with_a_warning(configure, caplog, name):
-    options = dict.fromkeys(("secret_file", "second_secret_file", f"{name}_file", f"{name}_command"), "private")
+def test_secrets_logins_and_the_timeout_are_ignored_with_a_warning(configure, caplog):
+    options = dict.fromkeys(("secret_file", "second_secret_file", "credentials_file", "credentials_command"), "private")
     configure(**options, timeout=3)
     assert redpaxos.connect(URL, cluster="shop") == (URL, "shop", b"", 10, ID)
     assert all(f"REDPAXOS_{name.upper()}" in caplog.text for name in (*options, "timeout"))

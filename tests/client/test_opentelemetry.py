@@ -122,12 +122,6 @@ def test_a_context_that_does_not_fit_is_left_out(tracing, client):
     assert [len(future.result().headers) for future in futures] == [1, 0, 1]
 
 
-@pytest.mark.parametrize("release", [6, 10])
-def test_an_older_cluster_gets_no_context(tracing, release):
-    with LocalCluster("memory", members=("n1",), settings={"max_cluster_version": release}) as nodes:
-        assert nodes.connect(timeout=60).propose(1).headers == {}
-
-
 @pytest.mark.parametrize("hook", ["on_start", "on_end"])
 def test_a_faulty_processor_fails_neither_an_append_nor_a_handler(tracing, client, hook):
     processor = SpanProcessor()

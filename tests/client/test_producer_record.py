@@ -13,7 +13,7 @@ import redpaxos.asyncio
 from redpaxos import Client, IdUsedError, OutcomeUnknownError, RejectedError
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.client import thread_of
-from redpaxos.paxos.machines.kv.messages import Found, Range, SetQuota
+from redpaxos.paxos.machines.kv.messages import Range, SetQuota
 from redpaxos.paxos.settings import Settings
 from redpaxos.rpc.survey import Limits, survey
 from redpaxos.testing import LocalCluster
@@ -253,15 +253,6 @@ def test_a_program_that_lists_or_watches_all_keys_sees_only_its_own(client: Clie
     assert [item.key for item in client.kv.txn([], [Range("", after="a", limit=limit)]).results[0].items] == ["z"]
     assert client.kv.delete_prefix("").count == 2
     assert len(list(client.kv.items("ids/producer/#/"))) == 3
-
-
-def test_a_cluster_gets_no_record_while_it_could_not_hide_it() -> None:
-    with LocalCluster("memory", settings=Settings(max_cluster_version=7)) as nodes:
-        client = nodes.connect()
-        send_all(client, range(3), id="p")
-        send_all(client, range(5), id="p")
-        assert values_in(client) == list(range(5))
-        assert client.kv.ls() == Found((), 0)
 
 
 def test_records_neither_hide_nor_replace_the_keys_of_a_program(client: Client) -> None:

@@ -347,16 +347,16 @@ def test_tasks_use_streams(client):
     asyncio.run(main())
 
 
-def test_a_time_and_a_stream_change_nothing_that_earlier_programs_see_of_a_decision():
+def test_comparisons_ignore_the_time_and_the_stream_of_a_decision_and_copies_keep_them():
     plain = Decision("a", (1, "n1"), 0, 1, "id", True, b'"a"')
     entry = Entry(1, 0, Ballot(1, "n1"), "id", b'"a"', time=1500)
     timed = to_decision(entry, mine=True)
     streamed = to_decision(msgspec.structs.replace(entry, stream="ann", version=4), mine=True)
-    for view in (hash, msgspec.structs.asdict, msgspec.structs.astuple, msgspec.json.encode, lambda each: each):
-        assert view(plain) == view(timed) == view(streamed)
+    assert plain == timed == streamed
+    assert hash(plain) == hash(timed) == hash(streamed)
     assert repr(timed) == repr(plain)
     assert repr(streamed).endswith(", stream='ann', version=4)")
-    for each in (pickled(streamed), copy.copy(streamed), copy.deepcopy(streamed)):
+    for each in (pickled(streamed), copy.copy(streamed), copy.deepcopy(streamed), msgspec.structs.replace(streamed)):
         assert (each.stream, each.version, each.time) == ("ann", 4, datetime.fromtimestamp(1.5, UTC))
     assert (pickled(plain).stream, plain.version, plain.time) == ("", 0, None)
     assert to_decision(msgspec.structs.replace(entry, time=2**61), mine=True).time.year == 9999

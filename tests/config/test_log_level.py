@@ -47,20 +47,7 @@ def test_every_command_that_connects_takes_the_common_options_of_the_manual():
     assert {command: options for command, options in missing.items() if options} == {}
 
 
-@pytest.mark.parametrize(
-    ("arguments", "variables", "former"),
-    [
-        (("propose", "1", "--login-fil", "x"), {}, "--login-file"),
-        (("gateway", "run", "--calculate", "x"), {}, "--calculator"),
-        (("prot",), {}, "'port'"),
-        (("propose", "--help"), {"REDPAXOS_PROPOSE_LOGIN_FIL": "x"}, "LOGIN_FILE"),
-    ],
-)
-def test_advice_suggests_no_former_name(redpaxos, arguments, variables, former):
-    assert former not in said(redpaxos(*arguments, env=variables))
-
-
-def test_advice_suggests_a_current_name(redpaxos):
+def test_advice_suggests_a_similar_option(redpaxos):
     assert "--log-level" in said(redpaxos("propose", "1", "--log-levle", "debug"))
 
 

@@ -13,7 +13,7 @@ from redpaxos.config.options import read_config, read_options, timeout_in
 from redpaxos.gateway.passwords import DECOY
 from redpaxos.gateway.users import read_users
 from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.settings import SETTING_NAMES
+from redpaxos.paxos.settings import Settings
 from redpaxos.support.text import parse_duration
 from tests.config.all_options import options_of
 from tests.helpers.command_line import lines_of, said
@@ -55,7 +55,7 @@ def test_a_duration_is_converted_to_the_unit_of_its_setting(tmp_path):
     ("text", "size"), [("4096", 4096), ("64KiB", 65536), ("1.5 mb", 1_500_000), ("2 MiB", 2 << 20)]
 )
 def test_every_size_in_the_file_may_have_a_unit(tmp_path, text, size):
-    names = [name for name in SETTING_NAMES if name.endswith("_bytes")]
+    names = [name for name in Settings.__struct_fields__ if name.endswith("_bytes")]
     (tmp_path / "c.toml").write_text("[settings]\n" + "".join(f'{name} = "{text}"\n' for name in names))
     settings = read_config(tmp_path / "c.toml").settings
     assert {getattr(settings, name) for name in names} == {size}
@@ -150,6 +150,6 @@ def test_bash_completes_a_path_after_an_equals_sign(monkeypatch):
 
 def test_the_help_lists_every_command_with_paxos_first_and_explains_every_option(redpaxos):
     listed = redpaxos("--help").stdout.partition("Run Paxos:")[2]
-    assert [name for name in cli.commands if f"\n  {name} " not in listed] == ["port"]
+    assert [name for name in cli.commands if f"\n  {name} " not in listed] == []
     assert all(option.help for _, option in options_of())
     assert "redpaxos node run n1" in redpaxos("node", "run", "--help").stdout

@@ -49,11 +49,6 @@ def test_the_fixtures_load_and_can_be_overridden(tmp_path, line, options):
     assert_passes(tmp_path, USES, *options)
 
 
-def test_a_fixture_works_if_only_it_is_imported(tmp_path):
-    (tmp_path / "conftest.py").write_text(f"from {PLUGIN} import redpaxos_cluster" + OVERRIDE)
-    assert_passes(tmp_path, USES, "-p", f"no:{PLUGIN}")
-
-
 def test_an_unrelated_run_gets_no_hook_no_fixture_and_no_dependency(tmp_path):
     assert_passes(tmp_path, UNRELATED)
 

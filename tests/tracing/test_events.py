@@ -13,6 +13,7 @@ from redpaxos.paxos.machines.kv.messages import Put, encode
 from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.repeats import SentOriginals
 from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise, Vote
+from redpaxos.paxos.releases import OLDEST_RELEASE
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command, Operations
 from redpaxos.tracing import listener as listening
@@ -41,7 +42,7 @@ class Wire:
         )
         self._numbers = itertools.count(1)
 
-    def send(self, source, target, message, *, group="log", secret=b"", release=4, times=1, **fields):
+    def send(self, source, target, message, *, group="log", secret=b"", times=1, **fields):
         store = "acceptor" if target.endswith("/desk") else "log"
         envelope = Envelope(
             "c",
@@ -51,7 +52,7 @@ class Wire:
             1,
             next(self._numbers),
             (GroupMessage(group, message),),
-            release=release,
+            release=OLDEST_RELEASE,
             **fields,
         )
         channel = CHANNELS.outgoing(target, source)
@@ -74,7 +75,7 @@ def heartbeat_frames():
     channel = CHANNELS.outgoing("everyone", "n1")
     sender = SentOriginals(Codec("c"))
     messages = (GroupMessage("log", Heartbeat(FIRST, 0)),)
-    envelopes = [Envelope("c", "n1", "log", "n1log", 1, number, messages, release=5) for number in (1, 2)]
+    envelopes = [Envelope("c", "n1", "log", "n1log", 1, number, messages, release=OLDEST_RELEASE) for number in (1, 2)]
     return channel, [sender.encode(envelope, channel, "everyone") for envelope in envelopes]
 
 
@@ -97,7 +98,7 @@ def test_a_late_listener_knows_the_sender_of_a_repeat_and_asks_for_the_original_
 
 
 def test_each_message_of_paxos_has_a_line(wire):
-    wire.send("n2", "acceptors", Prepare(SECOND, 3), release=3)
+    wire.send("n2", "acceptors", Prepare(SECOND, 3))
     wire.send("n3", "n2/desk", Promise(SECOND, 3, END_SLOT, tuple(Vote(slot, FIRST, RED) for slot in range(3, 8))))
     wire.send("n3", "n1/desk", Nack(FIRST, SECOND))
     wire.send("n2", "acceptors", Accept(SECOND, 3, RED, 0), times=2)
@@ -132,9 +133,9 @@ def test_a_leaders_own_promise_and_vote_are_inferred_once_from_its_next_step(wir
 
 
 def test_each_thrifty_proposal_is_shown_and_the_local_vote_is_inferred_once(wire):
-    wire.send("n1", "n2/others", Accept(FIRST, 0, RED, 0), release=5)
-    wire.send("n1", "n4/others", Accept(FIRST, 0, RED, 0), release=5)
-    wire.send("n1", "learners", Decided(FIRST, 0, RED), release=5)
+    wire.send("n1", "n2/others", Accept(FIRST, 0, RED, 0))
+    wire.send("n1", "n4/others", Accept(FIRST, 0, RED, 0))
+    wire.send("n1", "learners", Decided(FIRST, 0, RED))
     assert wire.lines() == [
         'n1 -> n2 accept 1.n1 slot 0 "red"',
         'n1 -> n4 accept 1.n1 slot 0 "red"',
@@ -190,17 +191,14 @@ def test_an_election_and_a_put_print_a_line_for_each_message(wire):
     ]
 
 
-@pytest.mark.parametrize(
-    ("release", "acceptor"), [(3, "n1"), (4, "n3")], ids=["older release", "proposer without an acceptor"]
-)
-def test_nothing_is_inferred_where_every_answer_is_published(wire, release, acceptor):
-    wire.send(acceptor, "n2/desk", Echo(Ballot(0, "n2")), release=release)
+def test_nothing_is_inferred_for_a_proposer_without_an_acceptor(wire):
+    wire.send("n3", "n2/desk", Echo(Ballot(0, "n2")))
     for target, message in (
         ("acceptors", Prepare(FIRST, 0)),
         ("acceptors", Accept(FIRST, 0, RED, 0)),
         ("learners", Decided(FIRST, 0, RED)),
     ):
-        wire.send("n1", target, message, release=release)
+        wire.send("n1", target, message)
     assert [event.kind for event in wire.events()] == ["echo", "prepare", "accept", "chosen"]
 
 

@@ -82,9 +82,14 @@ async def parts_of(client, name, work):
     return [client, client.kv, client.machine("none"), *of_log, *locks, *recipes]
 
 
+def class_of(subject):
+    """Return the class whose methods the subject has. An actor's reference has those of the actor."""
+    return subject.actor_class if isinstance(subject, pykka.ActorRef) else subject.__class__
+
+
 async def call_all_methods(subject, values):
     """Call each method that has durations with timedeltas. Only the cluster's state may make a call fail."""
-    for name, method in methods_of(subject.__class__):
+    for name, method in methods_of(class_of(subject)):
         durations = durations_in(method.__annotations__)
         durations.pop("settings", None)  # It is a dictionary that may hold durations.
         if name == "__init__" or not durations:
@@ -121,7 +126,7 @@ def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path, redpaxos_n
 
     async def call(subjects, **more):
         for subject in subjects:
-            called.update(subject.__class__.__mro__)
+            called.update(class_of(subject).__mro__)
             is_store = type(subject).__name__ == "KeyValueStore"
             await call_all_methods(subject, values | more | ({"command": Put("k", b"v")} if is_store else {}))
 
