@@ -37,17 +37,21 @@ def test_a_cluster_below_version_12_is_unhealthy_and_its_outdated_nodes_are_name
 
 
 def test_a_cluster_works_without_its_one_old_node_which_is_named():
-    health = cluster(NEW, NEW, OLD)
+    health = cluster(NEW, NEW, OLD | {"other_versions": {"n1": 21}})
     assert health.healthy
+    assert health.line.endswith(
+        "2 of 3 acceptors respond, which is a quorum; older nodes cannot participate: upgrade n3; "
+        "one more failure would stop the cluster"
+    )
     assert health.why_not_ready("n3") == "it runs 0.9, and the cluster version is 0.12: upgrade it"
     assert health.release_line().endswith("upgrade n3")
     ((_, text),) = version_findings(health)
     assert "upgrade n3," in text
 
 
-def test_an_old_node_is_named_if_the_others_have_no_leader_without_it():
+def test_an_old_node_is_named_if_the_others_have_no_quorum_without_it():
     line = cluster(NEW, OLD, leader="", phase="idle").line
-    assert line.startswith("no leader")
+    assert line.startswith("no quorum: only 1 of 3")
     assert line.endswith("older nodes cannot participate: upgrade n2")
 
 
