@@ -606,3 +606,15 @@ def test_a_deployment_starts_above_the_quota_but_later_jobs_are_rejected(start, 
             scheduler.add_job(RUN, "interval", days=1)
     finally:
         scheduler.shutdown()
+
+
+def test_a_rejected_reservation_is_not_reported_as_a_silent_cluster(start, now, monkeypatch, caplog):
+    def reject(*_):
+        raise RejectedError("the command is too large")
+
+    scheduler, store = start()
+    scheduler.add_job(RUN, "interval", days=1, next_run_time=now)
+    monkeypatch.setattr("redpaxos.apscheduler.timetable.Timetable.reserve", reject)
+    assert reserved(store, now) == {}
+    assert "the command is too large" in caplog.text
+    assert "until the cluster answers" not in caplog.text
