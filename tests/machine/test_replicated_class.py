@@ -207,11 +207,7 @@ def test_backups_carry_machines_of_both_kinds(start, tmp_path):
     old.machine("total").call(b"42")
     take_backup(old, "old", running := io.BytesIO())
     backup = BackupFile(running)
-    assert (backup.header.format, backup.header.machines, backup.header.machines_left_out) == (
-        2,
-        ("notes", "total"),
-        (),
-    )
+    assert (backup.header.machines, backup.header.machines_left_out) == (("notes", "total"), ())
     with pytest.raises(RejectedError, match=r"other data \(state machines\)"):
         restore_backup(old, backup)
 
@@ -226,7 +222,7 @@ def test_backups_carry_machines_of_both_kinds(start, tmp_path):
 
     new.close()
     node.stop()
-    assert back_up_directories([tmp_path / "new"], "new", io.BytesIO(), allow_missing_machines=True)[0].format == 1
+    assert back_up_directories([tmp_path / "new"], "new", io.BytesIO(), allow_missing_machines=True)[0].machines == ()
     back_up_directories([tmp_path / "new"], "new", stopped := io.BytesIO(), machines=tuple(machines.items()))
     _, last = start("last", **machines)
     assert restore_backup(last, BackupFile(stopped), timeout=DEADLINE_SECONDS)

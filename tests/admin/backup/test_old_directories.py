@@ -30,4 +30,4 @@ def test_an_old_directory_stays_unchanged_and_its_sparse_backup_restores(
     assert backup.header.format == SPARSE_FORMAT
     with running(redis_server, tmp_path / f"from-{release}") as (_, client):
         assert restore_backup(client, backup, timeout=20)
-        assert [entry.revision for entry in client.entries()] == list(range(first_revision, 21))
+        assert [entry.revision for entry in client.log(client.first_revision())] == list(range(first_revision, 21))
