@@ -54,7 +54,7 @@ from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.recorded_request import Inconsistency, RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import Machines, ReferenceReplica
 from redpaxos.simulation.linearizability.history import Input, Operation, Output, RecordedOutcome
-from redpaxos.simulation.scenarios.plan import MACHINE_VERBS
+from redpaxos.simulation.scenarios.plan import MACHINE_VERBS, OLD_CLIENT
 from redpaxos.simulation.scenarios.targeted.contention import JOB_KEYS
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
 from redpaxos.simulation.world.trace import render
@@ -131,7 +131,10 @@ def wrong_execution(observed: list[RecordedRequest], reference: ReferenceReplica
     asked = Counter(
         (record.request.key, record.request.value) for record in calls if record.outcome not in _WITHOUT_EFFECT
     )
-    executed = Counter((done.machine, done.command) for done in reference.done.values() if done.machine)
+    # The calls in an old log were sent before the run.
+    old_sessions = reference.opened.get((OLD_CLIENT, 0), ())
+    new = (done for (session, _), done in reference.done.items() if session not in old_sessions)
+    executed = Counter((done.machine, done.command) for done in new if done.machine)
     for command, count in executed.items():
         if count > asked[command]:
             return Inconsistency(

@@ -36,7 +36,7 @@ from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.releases import KEEP_RELEASE, RAISED_RELEASE, RESTORE_GATE_RELEASE, TTL_RELEASE
+from redpaxos.paxos.releases import FIRST_RELEASE, KEEP_RELEASE, RAISED_RELEASE, RESTORE_GATE_RELEASE, TTL_RELEASE
 from redpaxos.paxos.replica.sessions import Session, Sessions
 from redpaxos.paxos.values import (
     Batch,
@@ -203,7 +203,7 @@ class ReferenceReplica:
         # The sessions that each client and nonce have opened. A repeated request opens another one.
         self.opened: dict[tuple[str, int], list[int]] = {}
         self.opened_count = 0
-        self.release = 1
+        self.release = FIRST_RELEASE
         # The number of replicated class changes that were discarded because they were computed from another state.
         self.stale_count = 0
         # How long each session lasts without an operation, including ended sessions.

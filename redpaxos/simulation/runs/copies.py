@@ -1,7 +1,7 @@
 """Revert the disks of nodes to copies, start clones of nodes, and wipe all disks.
 
 A copy is taken when its fault begins, and used after the fault's `seconds`. Its use is deferred until the cluster
-version supports rollback detection, and is skipped if the recovery phase begins first.
+has its id, and is skipped if the recovery phase begins first.
 """
 
 from collections.abc import Callable
@@ -10,8 +10,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from redpaxos.paxos.members import first_members
-from redpaxos.paxos.releases import ROLLBACK_DETECTION_RELEASE
-from redpaxos.paxos.storage.formats import RELEASE, recorded_release
+from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.scenarios.fault_kinds import (
     CLONED,
@@ -53,13 +52,13 @@ class Copies:
         """Take the copies that a fault needs, and schedule their use."""
         # EMPTIED and SECOND_BOOTSTRAP need no copy.
         if fault.kind == EMPTIED:
-            return self._once_finalized(fault, partial(self._prepare_emptying, fault))
+            return self._once_bootstrapped(fault, partial(self._prepare_emptying, fault))
         if fault.kind == SECOND_BOOTSTRAP:
-            return self._once_finalized(fault, partial(self._start_second_bootstrap, fault))
+            return self._once_bootstrapped(fault, partial(self._start_second_bootstrap, fault))
         for node in (self._nodes[name] for name in fault.targets):
             if node.is_up and not node.has_store_mismatch:
                 self._world.note("nemesis", f"copies the disks of {node.name}")
-                self._world.after(fault.seconds, partial(self._once_finalized, fault, self._copy(node, fault)))
+                self._world.after(fault.seconds, partial(self._once_bootstrapped, fault, self._copy(node, fault)))
         return None
 
     def _copy(self, node: SimulatedNode, fault: Fault) -> Callable[[], None]:
@@ -79,21 +78,20 @@ class Copies:
         resume = node.save_memory(disks) if fault.kind == MEMORY_REVERTED else None
         return partial(self._revert, node, disks, fault.amount, resume)
 
-    def _once_finalized(self, fault: Fault, act: Callable[[], None]) -> None:
-        """Call `act` as soon as all running nodes have finalized the release with rollback detection.
+    def _once_bootstrapped(self, fault: Fault, act: Callable[[], None]) -> None:
+        """Call `act` as soon as all running nodes have stored the cluster id.
 
         If the recovery phase begins first, the fault is dropped.
         """
         if self._world.now >= self._recovery_at:
             return
-        # A store records its release beside the ids of its peers' stores.
         stores = [store for node in self._nodes.values() if node.is_up for store in node.stores.values()]
-        if stores and all(recorded_release(store.peer_stores()) >= ROLLBACK_DETECTION_RELEASE for store in stores):
+        if stores and all(recorded_cluster_id(store.peer_stores()) for store in stores):
             self._world.fired[fault.kind] += 1
             self._world.note("nemesis", f"{fault.kind} {' '.join(fault.targets)}")
             act()
         else:
-            self._world.after(_POLL_SECONDS, partial(self._once_finalized, fault, act))
+            self._world.after(_POLL_SECONDS, partial(self._once_bootstrapped, fault, act))
 
     def _revert(
         self, node: SimulatedNode, disks: dict[str, Disk], down_seconds: float, resume: Callable[[], bool] | None
@@ -123,7 +121,7 @@ class Copies:
 
     def _start_second_bootstrap(self, fault: Fault) -> None:
         """Start a node that tries to bootstrap alone under the same cluster name. It must not decide anything."""
-        node = SimulatedNode(NodePlan("founder", release=RELEASE), self._cluster)
+        node = SimulatedNode(NodePlan("founder"), self._cluster)
         # This starts the node.
         node.become_member(first_members((node.name,)))
         self._world.at(min(self._world.now + fault.seconds, self._recovery_at), node.crash)

@@ -20,7 +20,7 @@ from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, Fault, Lin
 from redpaxos.simulation.scenarios.targeted.answers import draw_takeovers
 from redpaxos.simulation.scenarios.targeted.appends import with_appends
 from redpaxos.simulation.scenarios.targeted.contention import with_contention
-from redpaxos.simulation.scenarios.targeted.copies import after_finalization, copying, with_copies
+from redpaxos.simulation.scenarios.targeted.copies import after_bootstrap, copying, with_copies
 from redpaxos.simulation.scenarios.targeted.damage import with_damage
 from redpaxos.simulation.scenarios.targeted.disks import lose_disk_of_voter, roll_back_proposer, with_real_stores
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import (
@@ -128,7 +128,7 @@ def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
     """Draw a cluster with one sequential caller and random faults.
 
     With `has_copies`, the faults include disk copies if the cluster tolerates them. With or without copies, the caller
-    starts once the cluster has probably finalized the latest release.
+    starts once the cluster has probably bootstrapped.
     """
     rng = Random(f"sequential {seed}")
     nodes = draw_sequential_nodes(rng)
@@ -136,7 +136,7 @@ def draw_sequential(seed: int, *, has_copies: bool = False) -> Plan:
     plan = sequential(_draw_for(rng, seed, nodes, members), rng)
     with_copy = copying(plan, rng) if has_copies else plan
     # copying() defers the requests itself, unless it returns the plan unchanged.
-    return after_finalization(plan) if with_copy is plan else with_copy
+    return after_bootstrap(plan) if with_copy is plan else with_copy
 
 
 def _draw_kind(seed: int) -> Plan:

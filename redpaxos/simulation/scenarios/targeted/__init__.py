@@ -10,7 +10,7 @@ quotas             an operator sets quotas that the clients exceed
 sequential         one caller, whose operations take the fast paths, while members are reverted or cloned
 networks           several Redis servers, which fail one by one, and links that stay slow
 bottlenecks        a node or client with little bandwidth, or one that is slow to handle messages
-upgrades           nodes of two releases, and upgrades
+upgrades           nodes of two releases, upgrades, and old logs
 appends            conditional, batched and ordered appends
 streams            appends to streams, reads of streams, prefixes and times, and wrong wall clocks
 answers            proposers take over while they hold copies of published proposals

@@ -14,7 +14,6 @@ from redpaxos.node import ROLES
 from redpaxos.paxos.headers import bare, with_headers
 from redpaxos.paxos.membership.ephemeral import SUFFIX_BYTES, SUFFIX_START
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.scenarios.fault_kinds import RETIRED
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, NodePlan, PartPlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.sequential import with_general_paths
@@ -95,7 +94,7 @@ def _draw_nodes(rng: Random, features: Collection[str]) -> tuple[NodePlan, ...]:
         other = rng.choice((("waiting_bytes", 1500), ("request_timeout_seconds", _TIMEOUT_SECONDS), ("batch_bytes", 1)))
         nodes[0] = replace(nodes[0], settings=(("value_bytes", LOW_VALUE_BYTES),))
         nodes[1] = replace(nodes[1], settings=(other,))
-    return tuple(replace(node, release=RELEASE) for node in nodes)
+    return tuple(nodes)
 
 
 def _draw_settings(rng: Random, features: Collection[str]) -> Settings:

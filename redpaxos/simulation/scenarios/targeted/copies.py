@@ -1,6 +1,6 @@
 """Plans in which disks are reverted to copies, nodes are cloned, and all disks are wiped.
 
-These faults wait until the cluster has finalized the latest release, because early releases do not detect copies.
+These faults wait until the cluster has its id, because only the id tells two clusters apart.
 
 Any plan can get such faults on nodes outside the core. They rarely cause harm there, so two special plans exist:
 
@@ -35,8 +35,8 @@ from redpaxos.simulation.scenarios.targeted.members import tolerates_changes
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.scenarios.workloads import with_fresh_values
 
-# How long a new cluster on reliable links takes to elect a leader and finalize the latest release.
-FINALIZATION_SECONDS = 0.8
+# How long a new cluster on reliable links takes to elect a leader and decide its id.
+BOOTSTRAP_SECONDS = 0.8
 # How long members must receive messages from a store before they have recorded its incarnation.
 _WITNESS_SECONDS = 1.0
 # How many of its requests a client repeats after all disks were wiped, and how long it waits for each.
@@ -75,12 +75,12 @@ def copying(plan: Plan, rng: Random) -> Plan:
     spare = [node.name for node in plan.nodes if node.name not in plan.core]
     if not spare or not tolerates_changes(plan):
         return plan
-    plan = after_finalization(plan)
+    plan = after_bootstrap(plan)
     faults = []
     for _ in range(rng.choice((1, 1, 2, 3))):
         kind = rng.choice((*COPIES, CLONED))
         name = rng.choice(spare)
-        used_at = rng.uniform(FINALIZATION_SECONDS, plan.chaos_seconds - 0.1)
+        used_at = rng.uniform(BOOTSTRAP_SECONDS, plan.chaos_seconds - 0.1)
         copied_at = max(0.0, used_at - rng.choice((0.0, 0.05, 0.3, 1.0)) * rng.uniform(0.5, 1.5))
         # How long the clone runs, or how long the reverted node is down.
         after_use_seconds = rng.choice((0.1, 9.0) if kind == CLONED else (0.0, 0.1))
@@ -104,17 +104,17 @@ def emptying(plan: Plan, rng: Random) -> Plan:
     """
     if not tolerates_changes(plan):
         return plan
-    plan = after_finalization(plan)
+    plan = after_bootstrap(plan)
     clients = tuple(
         replace(client, requests=tuple(one for one in client.requests if "door" not in one.verb))
         for client in plan.clients
     )
-    # By then the second cluster has had time to finalize its release, however late the disks were wiped.
-    return_at = plan.chaos_seconds + FINALIZATION_SECONDS
+    # By then the second cluster has had time to decide its id, however late the disks were wiped.
+    return_at = plan.chaos_seconds + BOOTSTRAP_SECONDS
     clients = tuple(_asking_both_clusters(client, return_at) for client in clients)
     # The nodes are down for `seconds`. With an `amount` of 1, frames of the former cluster may still reach the new one.
     fault = Fault(
-        rng.uniform(FINALIZATION_SECONDS, plan.chaos_seconds),
+        rng.uniform(BOOTSTRAP_SECONDS, plan.chaos_seconds),
         EMPTIED,
         (),
         seconds=rng.choice((0.0, 0.1)),
@@ -123,7 +123,7 @@ def emptying(plan: Plan, rng: Random) -> Plan:
     # A new node that receives a frame of the previous cluster does not bootstrap, so all disks are wiped again.
     # Alternatively, the others bootstrap and invite the node when it next registers its store. The recovery phase must
     # allow time for both.
-    wait_seconds = FINALIZATION_SECONDS + 2 * plan.settings.backoff_cap_seconds
+    wait_seconds = BOOTSTRAP_SECONDS + 2 * plan.settings.backoff_cap_seconds
     longer_seconds = (
         wait_seconds * max(node.clock_rate for node in plan.nodes) if fault.amount and plan.calm_seconds else 0.0
     )
@@ -137,8 +137,8 @@ def _asking_both_clusters(client: ClientPlan, return_at: float) -> ClientPlan:
 
     The client reads from the first cluster before the disks are wiped, and repeats its first requests at `return_at`.
     """
-    # No disk is wiped before FINALIZATION_SECONDS, so this read from revision 1 goes to the first cluster.
-    early_read = Request(0.9 * FINALIZATION_SECONDS, "read", value=b"1", timeout=0.2)
+    # No disk is wiped before BOOTSTRAP_SECONDS, so this read from revision 1 goes to the first cluster.
+    early_read = Request(0.9 * BOOTSTRAP_SECONDS, "read", value=b"1", timeout=0.2)
     repeated = (
         replace(one, at=return_at, id=f"{one.id}-again" if one.id else "", timeout=_REPEATED_TIMEOUT_SECONDS)
         for one in client.requests[:_REPEATED_COUNT]
@@ -153,14 +153,14 @@ def revert_voter(plan: Plan, rng: Random) -> Plan:
     size = majority(names).accept_count
     voter, *voters = names[:size]
     others = names[size:]
-    split_at = FINALIZATION_SECONDS + _WITNESS_SECONDS
+    split_at = BOOTSTRAP_SECONDS + _WITNESS_SECONDS
     reverted_at = split_at + rng.uniform(0.2, 0.4)
     healed_at = reverted_at + rng.choice((0.0, 0.3))
     kind = rng.choice((REVERTED, STOPPED_COPY, MEMORY_REVERTED))
     # The voter's disks are copied. The first `size` nodes are split off and decide. Then the copy is used, and the
     # other voters crash.
     faults = [
-        Fault(FINALIZATION_SECONDS, kind, (voter,), seconds=reverted_at - FINALIZATION_SECONDS),
+        Fault(BOOTSTRAP_SECONDS, kind, (voter,), seconds=reverted_at - BOOTSTRAP_SECONDS),
         Fault(split_at, "split", tuple(names), seconds=healed_at - split_at, amount=float(size)),
         Fault(reverted_at, "crash", tuple(voters), seconds=9.0),
     ]
@@ -171,10 +171,10 @@ def revert_voter(plan: Plan, rng: Random) -> Plan:
         # The next proposer is not a witness itself, and the witness never reaches the copy.
         faults.append(
             Fault(
-                FINALIZATION_SECONDS,
+                BOOTSTRAP_SECONDS,
                 "isolated",
                 (others[0], *names[:size], *others[1:]),
-                seconds=healed_at - FINALIZATION_SECONDS,
+                seconds=healed_at - BOOTSTRAP_SECONDS,
             )
         )
         faults.append(Fault(healed_at - 0.01, "star", (others[0], voter, others[1]), seconds=9.0))
@@ -197,44 +197,41 @@ def clone_beside_original(plan: Plan, rng: Random) -> Plan:
     """Return a plan in which clones of one or all nodes start alongside the originals, which are all in the core."""
     plan = _healthy(plan, rng)
     targets = rng.choice(((LEADER,), (rng.choice(plan.members),), plan.members))
-    fault = Fault(FINALIZATION_SECONDS, CLONED, targets, seconds=rng.choice((0.0, 0.05, 0.5)), amount=9.0)
-    founder = Fault(FINALIZATION_SECONDS + rng.random(), SECOND_BOOTSTRAP, (), seconds=0.5)
-    clients = (_writer(plan.members[0], FINALIZATION_SECONDS + 1.0),) if rng.random() < 0.7 else ()
-    return _with_faults(replace(plan, clients=clients, chaos_seconds=FINALIZATION_SECONDS + 1.5), fault, founder)
+    fault = Fault(BOOTSTRAP_SECONDS, CLONED, targets, seconds=rng.choice((0.0, 0.05, 0.5)), amount=9.0)
+    founder = Fault(BOOTSTRAP_SECONDS + rng.random(), SECOND_BOOTSTRAP, (), seconds=0.5)
+    clients = (_writer(plan.members[0], BOOTSTRAP_SECONDS + 1.0),) if rng.random() < 0.7 else ()
+    return _with_faults(replace(plan, clients=clients, chaos_seconds=BOOTSTRAP_SECONDS + 1.5), fault, founder)
 
 
 def _healthy(plan: Plan, rng: Random) -> Plan:
-    """Return a plan of three or five nodes of the latest release, on links that lose nothing."""
+    """Return a plan of three or five nodes, on links that lose nothing."""
     names = tuple(f"n{number}" for number in range(1, rng.choice((3, 3, 5)) + 1))
     links = LinkPlan(spread_seconds=rng.choice((0.0, 0.01)), duplication=rng.choice((0.0, 0.1)), reorders=True)
     nodes = tuple(map(NodePlan, names))
-    return upgraded(Plan(plan.seed, nodes, names, QUICK, links, core=names, calm_seconds=10.0, has_witnesses=True))
+    return Plan(plan.seed, nodes, names, QUICK, links, core=names, calm_seconds=10.0, has_witnesses=True)
 
 
 def _writer(node: str, until: float) -> ClientPlan:
     """Return a client that decides five decrees per second, so that stores get ahead of their copies."""
-    steps = range(round((until - FINALIZATION_SECONDS) * 5))
+    steps = range(round((until - BOOTSTRAP_SECONDS) * 5))
     return ClientPlan(
         "c0",
         tuple(
-            Request(FINALIZATION_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", timeout=0.2)
+            Request(BOOTSTRAP_SECONDS + 0.05 + step / 5, "decide", f"w{step}", f"w{step}", b"0", timeout=0.2)
             for step in steps
         ),
         node,
     )
 
 
-def after_finalization(plan: Plan) -> Plan:
-    """Return the plan with nodes of the latest release.
-
-    Its faults and requests are deferred until the cluster has probably finalized that release.
-    """
+def after_bootstrap(plan: Plan) -> Plan:
+    """Return the plan with a new cluster, and defer its faults and requests until that has probably bootstrapped."""
     clients = tuple(
-        replace(client, requests=tuple(replace(one, at=one.at + FINALIZATION_SECONDS) for one in client.requests))
+        replace(client, requests=tuple(replace(one, at=one.at + BOOTSTRAP_SECONDS) for one in client.requests))
         for client in plan.clients
     )
-    faults = tuple(replace(fault, at=fault.at + FINALIZATION_SECONDS) for fault in plan.faults)
-    # Short timeouts let the cluster elect a leader and finalize within FINALIZATION_SECONDS.
+    faults = tuple(replace(fault, at=fault.at + BOOTSTRAP_SECONDS) for fault in plan.faults)
+    # Short timeouts let the cluster elect a leader and decide its id within BOOTSTRAP_SECONDS.
     plan = replace(
         plan,
         settings=replace(
@@ -245,7 +242,7 @@ def after_finalization(plan: Plan) -> Plan:
         upgraded(plan),
         clients=clients,
         faults=faults,
-        chaos_seconds=plan.chaos_seconds + FINALIZATION_SECONDS,
+        chaos_seconds=plan.chaos_seconds + BOOTSTRAP_SECONDS,
         is_admitted=True,
     )
 

@@ -1,8 +1,6 @@
 """In some runs, let clients write ephemeral keys and keys with a TTL.
 
 These keys use separate names, so that the requests alone still explain the history of every other key.
-
-Clients write keys with a TTL whether or not the cluster version supports them.
 """
 
 from random import Random

@@ -133,5 +133,4 @@ def forgetting(plan: Plan, rng: Random) -> Plan:
     # The leader checks more often for entries to trim, so that it happens within a short run.
     limits = (*plan.limits, ("redpaxos.paxos.requests.retention", "_CHECK_HEARTBEATS", rng.choice((1, 3))))
     clients = (*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3))
-    # Release 1 cannot forget, so all nodes get the latest release.
     return upgraded(replace(plan, settings=settings, limits=limits, clients=clients))

@@ -9,7 +9,6 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, Handover, LinkPlan, NodePlan, PartPlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.sequential import with_general_paths
 
@@ -56,7 +55,7 @@ def draw_handovers(seed: int) -> Plan:
     value_count = _MANY if spread_seconds else Random(f"values {seed}").choice((1, 2, 10, _MANY))
     plan = Plan(
         seed,
-        tuple(replace(node, release=RELEASE) for node in nodes),
+        tuple(nodes),
         members,
         settings,
         LinkPlan(spread_seconds=spread_seconds),

@@ -8,7 +8,6 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.scenarios.fault_kinds import (
     COPIES,
     EMPTIED,
@@ -71,7 +70,7 @@ def replacing(plan: Plan, rng: Random) -> Plan:
         roles[name] = roles[lost[0] if lost else rng.choice(current)]
         proposers = proposers.difference(lost) | ({name} if "proposer" in roles[name] else set())
         current = [*(member for member in current if member not in lost), name]
-        new_nodes.append(NodePlan(name, roles[name], comes_later=True, release=RELEASE))
+        new_nodes.append(NodePlan(name, roles[name], comes_later=True))
         # A fault with an amount lets the replaced member start again later, unaware of the change.
         kind = REPLACED if lost else JOINED
         faults.append(
@@ -128,7 +127,6 @@ def changing_members(plan: Plan, rng: Random) -> Plan:
     if not changes:
         return plan
     return replace(
-        # Early releases can neither remove a member nor let one return.
         upgraded(plan),
         faults=tuple(sorted((*plan.faults, *changes), key=lambda fault: fault.at)),
         core=tuple(node.name for node in plan.nodes),

@@ -29,7 +29,7 @@ def with_quotas(plan: Plan) -> Plan:
 
 
 def limited(plan: Plan, rng: Random) -> Plan:
-    """Return the plan with a client that changes the quota, whether or not the cluster version supports quotas."""
+    """Return the plan with a client that changes the quota."""
     times = sorted(rng.uniform(0.0, plan.chaos_seconds) for _ in range(_CHANGE_COUNT))
     requests = tuple(
         Request(at, "call", KEY_VALUE, f"quota-{number}", encode(SetQuota(rng.choice(_LIMITS_BYTES))), timeout=1.0)
