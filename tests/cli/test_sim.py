@@ -94,6 +94,22 @@ def test_files_that_cannot_be_used_are_named_in_one_line(redpaxos: Redpaxos, tmp
         assert len(result.stderr.splitlines()) == 1
 
 
+@pytest.mark.parametrize(
+    ("fields", "named"),
+    [
+        ({"nodes": [{"name": "n1", "release": 9}]}, "nodes[0].release"),
+        ({"limits": [["redpaxos.moved", "_FRAME_BYTES", 1]]}, "no limit redpaxos.moved._FRAME_BYTES"),
+        ({"limits": [["redpaxos.paxos.quorum", "_RENAMED", 1]]}, "no limit redpaxos.paxos.quorum._RENAMED"),
+    ],
+)
+def test_a_plan_that_this_version_cannot_run_is_a_usage_error(redpaxos, tmp_path, fields, named):
+    plan = tmp_path / "plan.json"
+    plan.write_text(json.dumps({"seed": 0, "nodes": [{"name": "n1"}], "members": ["n1"]} | fields))
+    result = redpaxos("sim", "replay", "--plan", str(plan))
+    assert result.exit_code == 2, result.output
+    assert named in result.stderr
+
+
 @pytest.mark.slow
 def test_a_run_continues_from_its_file(redpaxos: Redpaxos, tmp_path: Path) -> None:
     kept = str(tmp_path / "runs.json")

@@ -10,7 +10,6 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.releases import APPEND_RELEASE
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import Plan
 from redpaxos.simulation.scenarios.swarm import draw_any
@@ -19,7 +18,7 @@ from redpaxos.simulation.scenarios.targeted.disks import with_real_stores
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting, truncating
 from redpaxos.simulation.scenarios.targeted.networks import with_several_servers
 from redpaxos.simulation.scenarios.targeted.sequential import with_general_paths
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded, upgrading
+from redpaxos.simulation.scenarios.targeted.upgrades import upgrading
 from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 from tests.simulation.truncated_logs import without_short_horizon
@@ -41,7 +40,8 @@ def plan_with_appends(seed: int) -> Plan:
         plan = replace(plan, links=links)
     if rng.random() < 0.3:
         plan = truncating(plan, rng)
-    plan = _expiring_ids(forgetting(plan, rng), rng) if rng.random() < 0.6 else upgraded(plan)
+    if rng.random() < 0.6:
+        plan = _expiring_ids(forgetting(plan, rng), rng)
     if rng.random() < 0.2:
         plan = upgrading(plan, rng)
     return with_general_paths(with_several_servers(with_real_stores(appending(plan, rng))))
@@ -65,7 +65,7 @@ def coverage(result: Result) -> Counter[str]:
     if counts["values"]:
         counts["runs with expired ids"] += log.first_id_revision > 1
         counts["runs with a stateless replica"] += result.fired["state lacked"] > 0
-        counts["runs with an upgrade"] += any(node.release < APPEND_RELEASE for node in result.plan.nodes)
+        counts["runs with an upgrade"] += any(node.upgraded_at is not None for node in result.plan.nodes)
     return counts
 
 

@@ -23,7 +23,6 @@ from redpaxos.simulation.scenarios.targeted.disks import on_real_stores
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting, truncating
 from redpaxos.simulation.scenarios.targeted.members import replacing, tolerates_changes
 from redpaxos.simulation.scenarios.targeted.streams import streaming
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.world.disks import Disk
 from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
@@ -46,7 +45,7 @@ def _draw_cluster(rng: Random, seed: int) -> Plan:
     links = replace(plan.links, loss=min(plan.links.loss, 0.1), spread_seconds=min(plan.links.spread_seconds, 0.05))
     settings = replace(plan.settings, waiting_bytes=100_000, value_bytes=1000, batch_bytes=4000, window_slots=1)
     plan = replace(plan, links=links, settings=settings, limits=without_short_horizon(plan), clients=())
-    plan = upgraded(truncating(plan, rng))
+    plan = truncating(plan, rng)
     return replace(plan, clients=(*plan.clients[:2], _rivals(plan.chaos_seconds)))
 
 

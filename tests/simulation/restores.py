@@ -265,7 +265,7 @@ def run_on_slow_links(seed):
     members = ("n1", "n2", "n3")
     nodes = tuple(map(NodePlan, members))
     plan = Plan(seed, nodes, members, links=LinkPlan(spread_seconds=0.02), chaos_seconds=6, core=members)
-    return RestoreSimulation(upgraded(plan)).run()
+    return RestoreSimulation(plan).run()
 
 
 def try_some(first, end):

@@ -8,7 +8,6 @@ from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.membership.ephemeral import is_ephemeral
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.clients import client
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, NodePlan, Plan, Request
@@ -20,7 +19,7 @@ PUBLISHED = Request(1.0, "door-append", id="a", value=b"12345")
 
 
 def on_one_node(*requests, **settings):
-    nodes = (NodePlan("n1", release=RELEASE, settings=tuple(settings.items())),)
+    nodes = (NodePlan("n1", settings=tuple(settings.items())),)
     plan = Plan(0, nodes, ("n1",), Settings(request_timeout_seconds=0.2), clients=(ClientPlan("c", requests),))
     return replace(plan, core=("n1",), calm_seconds=2.0, is_admitted=True, is_founded=True, awaits_answers=True)
 

@@ -13,7 +13,6 @@ from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.appends import appending
 from redpaxos.simulation.scenarios.targeted.forgetting import truncating
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.simulation.appends import coverage, plan_with_appends
 
 NAMES = ("n1", "n2", "n3")
@@ -24,7 +23,7 @@ def without_faults(seed: int) -> Plan:
     settings = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, election_jitter_seconds=0.05)
     nodes = tuple(map(NodePlan, NAMES))
     plan = Plan(seed, nodes, NAMES, settings, core=NAMES, chaos_seconds=3.0, is_admitted=True, is_founded=True)
-    return appending(upgraded(plan), Random(seed))
+    return appending(plan, Random(seed))
 
 
 @pytest.mark.slow
@@ -85,7 +84,7 @@ def test_a_run_that_once_failed_keeps_all_invariants(seed):
 @pytest.mark.slow
 def test_a_proposer_need_not_lead_while_the_only_copy_of_some_slots_is_stopped():
     layout = NodePlan("a1", ("acceptor",)), NodePlan("p1", ("proposer",)), NodePlan("p2", ("proposer",))
-    plan = upgraded(truncating(without_faults(0), Random(0), layout))
+    plan = truncating(without_faults(0), Random(0), layout)
     simulation = Simulation(replace(plan, faults=(Fault(0.0, "crash", ("p2",), seconds=60.0),), core=("a1", "p2")))
     result = simulation.run()
     assert result.violation is None, result.report()

@@ -7,10 +7,14 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.machine import read
+from redpaxos.paxos.effects import NOTHING
+from redpaxos.paxos.releases import CHANGES_RELEASE
+from redpaxos.paxos.requests.classes import ClassQueue
 from redpaxos.simulation import Simulate
-from redpaxos.simulation.scenarios.plan import Fault
+from redpaxos.simulation.scenarios.plan import Fault, NodePlan, OldLog, Plan
+from redpaxos.simulation.scenarios.targeted.copies import QUICK
 from tests.simulation.classes.books import FirstBook, SecondBook
-from tests.simulation.classes.plans import Deployment, draw
+from tests.simulation.classes.plans import BOOK, Deployment, call_of
 from tests.simulation.classes.running import SITUATIONS, ClassSimulation, run
 
 
@@ -23,10 +27,26 @@ def test_responses_stay_valid_and_a_seed_gives_the_same_run():
     assert [one.body for one in run(0).told] == [one.body for one in first.told]
 
 
+def restarting_on_old_log(at, **settings):
+    """Return a plan with calls in an old log, in which n1 restarts."""
+    names = ("n1", "n2", "n3")
+    return Plan(
+        0,
+        tuple(map(NodePlan, names)),
+        names,
+        replace(QUICK, **settings),
+        faults=(Fault(at, "stop", ("n1",)),),
+        chaos_seconds=at + 0.2,
+        core=names,
+        old_log=OldLog(CHANGES_RELEASE - 1, tuple((BOOK, call_of("pay", token, "a")) for token in "xyz")),
+    )
+
+
 @pytest.mark.slow
 def test_a_changed_class_may_replay_old_calls_to_a_different_state_until_the_conversion():
-    result = run(688509074)
+    result = ClassSimulation(restarting_on_old_log(2.0), [Deployment(1.9, "n1", SecondBook)]).run()
     assert result.violation is None, result.report()
+    assert result.fired["deployment"]
     assert result.fired["old state converted"]
 
 
@@ -34,17 +54,21 @@ def test_a_changed_class_may_replay_old_calls_to_a_different_state_until_the_con
 def test_a_node_whose_class_changed_before_the_conversion_recovers_with_its_previous_version(monkeypatch):
     """n1 saves a snapshot of the old state with the second version, which the first version then cannot load."""
     monkeypatch.setattr(ClassSimulation, "may_deploy", lambda _: True)
-    plan, _ = draw(643682988)
-    upgrade_of_n1, *later_upgrades = plan.faults[:3]
-    plan = replace(plan, faults=(upgrade_of_n1, Fault(0.5, "stop", ("n1",), seconds=0.0), *later_upgrades))
-    result = ClassSimulation(plan, [Deployment(0.38, "n1", SecondBook), Deployment(0.5, "n1", FirstBook)]).run()
+    plan = restarting_on_old_log(1.5, snapshot_bytes=1, kept_log_bytes=1)
+    simulation = ClassSimulation(plan, [Deployment(0.0, "n1", SecondBook), Deployment(1.4, "n1", FirstBook)])
+    # The conversion is delayed, so that n1 has truncated the old calls when it restarts.
+    convert = ClassQueue._begin_conversion  # noqa: SLF001
+    monkeypatch.setattr(
+        ClassQueue, "_begin_conversion", lambda role: convert(role) if simulation.world.now > 1.6 else NOTHING
+    )
+    result = simulation.run()
     assert result.violation is None, result.report()
     assert result.fired["deployment reverted"]
 
 
 @pytest.mark.slow
 @pytest.mark.timeout(300)
-def test_the_runs_cover_deployments_finalization_and_stale_changes():
+def test_the_runs_cover_deployments_conversions_and_stale_changes():
     """Runs clusters until each situation has occurred. A stale change is rare; the first seed has one."""
     fired = Counter()
     for seed in (306, *range(400)):

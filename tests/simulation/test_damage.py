@@ -19,7 +19,6 @@ from redpaxos.simulation.scenarios.fault_kinds import (
 )
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.damage import UNREAD_KEY, UNREAD_VALUE
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from redpaxos.simulation.world.cluster import NullObserver
 from tests.simulation.damage import plan_with_damage
 
@@ -53,7 +52,7 @@ def plan_with(*faults: Fault, seed: int = 0, **changes) -> Plan:
         is_admitted=True,
         is_founded=True,
     )
-    return upgraded(replace(plan, **changes))
+    return replace(plan, **changes)
 
 
 def fired_in(*plans: Plan) -> Counter[str]:

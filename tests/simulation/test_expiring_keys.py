@@ -1,13 +1,14 @@
-"""Simulated clients write keys with a TTL, before and after their cluster finalizes its upgrade."""
+"""Simulated clients write keys with a TTL, in new clusters and on logs that are too old for such keys."""
 
 from random import Random
 
 import pytest
 
+from redpaxos.paxos.releases import FIRST_RELEASE
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import expiring, keeping
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded, upgrading
+from redpaxos.simulation.scenarios.targeted.upgrades import on_old_log
 from tests.verification.mutations.catalogue.all import BY_NAME
 from tests.verification.mutations.mutant import mutated
 
@@ -20,7 +21,7 @@ A_TIME_IS_KEPT = 4
 def runs(first):
     for seed in range(first, first + 200):
         plan = expiring(draw_any(Random(seed), seed), Random(seed))
-        yield run(plan=upgraded(plan) if seed % 2 else upgrading(plan, Random(seed)))
+        yield run(plan=plan if seed % 2 else on_old_log(plan, FIRST_RELEASE))
 
 
 @pytest.mark.parametrize("first", [A_KEY_ENDS, pytest.param(0, marks=pytest.mark.prove)])
@@ -49,7 +50,7 @@ def keeping_runs(first):
     for seed in range(first, first + 200):
         rng = Random(seed)
         plan = keeping(expiring(draw_any(Random(seed), seed), rng), rng)
-        yield run(plan=upgraded(plan) if seed % 2 else upgrading(plan, Random(seed)))
+        yield run(plan=plan if seed % 2 else on_old_log(plan, FIRST_RELEASE))
 
 
 @pytest.mark.prove

@@ -21,7 +21,6 @@ from redpaxos.simulation.scenarios.fault_kinds import (
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.members import changing_members, tolerates_changes
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.simulation.changing_members import changing, run_changing
 from tests.verification.mutations.catalogue.all import BY_NAME
 from tests.verification.mutations.mutant import mutated
@@ -165,7 +164,7 @@ SAME_NAME = replace(
 @pytest.mark.slow
 @pytest.mark.parametrize("plan", [FIVE_TO_THREE, SAME_NAME], ids=["five to three", "same name"])
 def test_a_decision_outlives_all_disks_that_voted_for_it(plan: Plan) -> None:
-    result = run(plan=upgraded(plan))
+    result = run(plan=plan)
     assert result.violation is None, result.report()
     assert [(one.request.id, one.entries[0].id) for one in result.told[:2]] == [("blue", "blue"), ("red", "blue")]
     assert result.fired[REMOVED] + result.fired[RETURNED] == 2
@@ -184,7 +183,7 @@ def test_a_decision_outlives_all_disks_that_voted_for_it(plan: Plan) -> None:
 )
 def test_a_membership_bug_is_found(name: str, plan: Plan) -> None:
     """The bugs depend on the order of messages, so not every seed shows them."""
-    plans = (upgraded(replace(plan, seed=seed)) for seed in range(20))
+    plans = (replace(plan, seed=seed) for seed in range(20))
     with mutated(BY_NAME[name]):
         failing = next((each for each in plans if run(plan=each).violation is not None), None)
     assert failing is not None
@@ -217,7 +216,7 @@ def losing_a_page_and_a_member(member_count: int) -> Plan:
     writes = tuple(Request(3.0 + number / 10, "propose", id=f"c{number}", value=b"1") for number in range(10))
     faults = Fault(1.0, REMOVED, ("n1",)), *(Fault(at, PAGE_LOST, ("n2",)) for at in (4.5, 4.6, 4.7))
     plan = Plan(1, tuple(map(NodePlan, names)), names, clients=(ClientPlan("c1", writes),), faults=faults, core=names)
-    return replace(upgraded(plan), chaos_seconds=5.0, calm_seconds=10.0, is_admitted=True, is_founded=True)
+    return replace(plan, chaos_seconds=5.0, calm_seconds=10.0, is_admitted=True, is_founded=True)
 
 
 @pytest.mark.slow

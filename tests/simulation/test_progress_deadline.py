@@ -7,26 +7,23 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED, ROW_REPAIRED, STOPPED_BY_DAMAGE
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 
 pytestmark = pytest.mark.slow
 
 MEMBERS = ("n1", "n2", "n3")
 # Only n1 learns the first slot, and then both its row and its vote are damaged. n3 returns, and finds only one vote.
-PLAN = upgraded(
-    Plan(
-        0,
-        (NodePlan("n1"), NodePlan("n2", ("acceptor",)), NodePlan("n3")),
-        MEMBERS,
-        Settings(scrub_seconds=0.4, retry_seconds=0.1),
-        clients=(ClientPlan("writer", (Request(1.0, "propose", id="first", value=b"1"),)),),
-        faults=(Fault(0.0, "crash", ("n3",), 60.0), *[Fault(2.9, ROW_FLIPPED, ("n1",))] * 20),
-        chaos_seconds=3.0,
-        core=MEMBERS,
-        calm_seconds=3.0,
-        is_admitted=True,
-        is_founded=True,
-    )
+PLAN = Plan(
+    0,
+    (NodePlan("n1"), NodePlan("n2", ("acceptor",)), NodePlan("n3")),
+    MEMBERS,
+    Settings(scrub_seconds=0.4, retry_seconds=0.1),
+    clients=(ClientPlan("writer", (Request(1.0, "propose", id="first", value=b"1"),)),),
+    faults=(Fault(0.0, "crash", ("n3",), 60.0), *[Fault(2.9, ROW_FLIPPED, ("n1",))] * 20),
+    chaos_seconds=3.0,
+    core=MEMBERS,
+    calm_seconds=3.0,
+    is_admitted=True,
+    is_founded=True,
 )
 NO_TAKEOVER = ("redpaxos.paxos.scrub.damaged_leader", "_WAIT_FACTOR", 1000)
 

@@ -2,27 +2,17 @@
 
 import pytest
 
-from redpaxos.paxos.releases import RAISED_RELEASE
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.runs.trials import MACHINE, Simulate
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.simulation.machines import Sum
 
 
 class Halfway(Sum):
-    """Changes the state, and then raises with a message that differs between replicas.
-
-    Before finalization, it returns a result instead.
-    """
-
-    release = 1
-
-    def turn_to(self, release):
-        self.release = release
+    """Changes the state, and then raises with a message that differs between replicas."""
 
     def execute(self, command):
         result = super().execute(command)
-        if command == b"1" or self.release < RAISED_RELEASE:
+        if command == b"1":
             return result
         raise (ValueError if self.total % 2 else KeyError)(f"{self} " * (id(self) // 16 % 7))
 
@@ -35,7 +25,7 @@ class Halfway(Sum):
 def test_exceptions_are_results_whatever_happens(seeds):
     bodies = set()
     for seed in seeds:
-        result = run(plan=upgraded(Simulate.plan(seed, [b"1", b"2", b"3"], [b""])), machines={MACHINE: Halfway})
+        result = run(plan=Simulate.plan(seed, [b"1", b"2", b"3"], [b""]), machines={MACHINE: Halfway})
         assert result.violation is None, result.report()
         bodies |= {one.body for one in result.told}
     assert {b"raised ValueError", b"raised KeyError"} <= bodies

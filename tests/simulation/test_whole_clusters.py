@@ -10,7 +10,7 @@ import pytest
 from msgspec import json
 
 from redpaxos.paxos.quorum import majority
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.paxos.releases import OLDEST_RELEASE
 from redpaxos.simulation.runs.campaign import SEEDS_PER_PART, Campaign, Totals, core_count
 from redpaxos.simulation.runs.rounds import draw_rounds
 from redpaxos.simulation.runs.simulation import run
@@ -122,7 +122,7 @@ def test_a_candidate_that_gave_up_too_early_does_not_depose_one_leader_after_the
 def test_plans_can_be_run_and_their_cores_can_progress() -> None:
     for plan in (*map(draw, range(300)), *map(draw_rounds, range(100))):
         plan.settings.checked()
-        assert all(node.release < RELEASE for node in plan.nodes if node.upgraded_at is not None)
+        assert all(node.release == OLDEST_RELEASE for node in plan.nodes if node.upgraded_at is not None)
         acceptors = [name for name in plan.core if name in plan.members]
         assert majority(plan.members).accepted(acceptors)
         assert any("proposer" in node.roles for node in plan.nodes if node.name in plan.core)

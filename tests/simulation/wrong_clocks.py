@@ -20,7 +20,6 @@ from redpaxos.simulation.checkers.entry_times import ENTRY_TIMES, TOLERANCE_SECO
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.fault_kinds import WALL_CLOCK_SET
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
-from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
 from tests.helpers.parts import Ended
 from tests.simulation.seeds import try_seeds
 
@@ -38,7 +37,7 @@ def _draw_cluster(rng, seed, member_count):
         nodes += [NodePlan(name, ("proposer", "learner")) for name in ("p1", "p2")]
     core = tuple(node.name for node in nodes)
     plan = Plan(seed, tuple(nodes), members, _SETTINGS, core=core, is_admitted=True, is_founded=True)
-    return replace(upgraded(plan), chaos_seconds=7.0, offers_frames=rng.random() < 0.7)
+    return replace(plan, chaos_seconds=7.0, offers_frames=rng.random() < 0.7)
 
 
 def _draw_minority(rng, plan):

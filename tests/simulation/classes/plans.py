@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from redpaxos.classes.replicated import methods_of
 from redpaxos.paxos.releases import CHANGES_RELEASE
-from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, Plan, Request
+from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, OldLog, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw_any, draw_general
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import duel_for_the_store
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
@@ -36,14 +36,14 @@ def question_of(method: str) -> bytes:
 
 
 def draw(seed: int) -> tuple[Plan, list[Deployment]]:
-    """Return the plan of a seed, and its deployments. One cluster in four begins as release 4."""
+    """Return the plan of a seed, and its deployments. One cluster in four starts on a log of release 4."""
     rng = Random(f"classes {seed}")
-    kind = rng.choice(("any", "duel", "rotation", "upgrade"))
+    kind = rng.choice(("any", "duel", "rotation", "old log"))
     plan = upgraded(draw_general(seed) if kind == "any" else duel_for_the_store(draw_any(rng, seed), rng))
     if kind == "rotation":
         plan = _rotating(plan, rng)
-    elif kind == "upgrade":
-        plan = _upgrading(plan, rng)
+    elif kind == "old log":
+        plan = _on_old_log(plan, rng)
     deployments = _draw_deployments(rng, plan)
     restarts = [_restart(rng, one.node, one.at) for one in deployments if one.at]
     plan = replace(
@@ -76,14 +76,10 @@ def _rotating(plan: Plan, rng: Random) -> Plan:
     )
 
 
-def _upgrading(plan: Plan, rng: Random) -> Plan:
-    """Return a longer plan with nodes of release 4, which are upgraded one by one after the first calls."""
-    nodes = [replace(node, release=CHANGES_RELEASE - 1, upgraded_at=rng.uniform(0.3, 0.6)) for node in plan.nodes]
-    # The other faults come later, so that some of them coincide with the finalization.
-    delay_seconds = rng.uniform(0.5, 0.9)
-    faults = [replace(fault, at=fault.at + delay_seconds) for fault in plan.faults]
-    faults += [_restart(rng, node.name, node.upgraded_at) for node in nodes]
-    return replace(plan, nodes=tuple(nodes), faults=tuple(faults), chaos_seconds=plan.chaos_seconds + delay_seconds)
+def _on_old_log(plan: Plan, rng: Random) -> Plan:
+    """Return the plan with a log of release 4, whose calls every replica runs until the state is converted."""
+    calls = tuple((BOOK, call_of("pay", f"old-{number}", rng.choice("abc"))) for number in range(rng.randint(1, 4)))
+    return replace(plan, old_log=OldLog(CHANGES_RELEASE - 1, calls))
 
 
 def _restart(rng: Random, node: str, at: float) -> Fault:

@@ -9,10 +9,8 @@ from redpaxos.classes.replicated import NoResult
 from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.class_port import OLD_STATE_ADVICE
-from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.simulation.runs.simulation import Result, Simulation
-from redpaxos.simulation.scenarios.plan import ClientPlan, Plan, Request
+from redpaxos.simulation.scenarios.plan import ClientPlan, Plan
 from tests.helpers.parts import Ended
 from tests.simulation.classes.books import DICE, FirstBook, SecondBook
 from tests.simulation.classes.history import answer_to, has_raised, inconsistencies
@@ -27,16 +25,11 @@ def _machines(version: type):
 
 
 class ClassSimulation(Simulation):
-    """A cluster whose users follow the rules of release 4 for as long as that release may execute their calls.
-
-    Until the upgrade, all nodes have the first version, and callers only pay.
-    """
+    """A cluster whose nodes all keep the first version of the class until the state of an old log is converted."""
 
     def __init__(self, plan: Plan, deployments: list[Deployment]) -> None:
         super().__init__(plan, machines=_machines(SecondBook))
         DICE.seed(plan.seed)
-        self._is_new_cluster = all(node.release >= CHANGES_RELEASE for node in plan.nodes)
-        self._had_old_state = False
         # For each node, its state machines before the latest deployment.
         self._previous_machines = {}
         for node in self.nodes.values():
@@ -46,15 +39,13 @@ class ClassSimulation(Simulation):
                 self.world.at(deployment.at, partial(self._deploy, deployment))
             else:
                 self._deploy(deployment)
-        for client in (*self.clients, self.prober):
-            client._serve = partial(self._serve, client, client._serve)  # noqa: SLF001
 
     @property
     def _book(self):
         return self.invariants.group(LOG).reference.machines[BOOK]
 
     def may_deploy(self) -> bool:
-        return self._is_new_cluster or not self._book.takes_calls
+        return self.plan.old_log is None or not self._book.takes_calls
 
     def _deploy(self, deployment: Deployment) -> None:
         if self.may_deploy():
@@ -82,20 +73,6 @@ class ClassSimulation(Simulation):
             self.world.fired["deployment reverted"] += 1
             self.nodes[node].start()
 
-    async def _serve(self, client, serve, request: Request):
-        """Send a request as a proxy would, which makes no call until the cluster version supports classes."""
-        if request.verb != "call" or request.key != BOOK:
-            return await serve(request)
-        self._had_old_state |= self._book.has_old_state
-        if self._is_new_cluster:
-            # The call is skipped while the upgrade is not finalized, as when a member has never started.
-            await serve(replace(request, verb="ask", id=f"before {request.id}", value=question_of("totals")))
-            if client.engine.connection.release < CHANGES_RELEASE:
-                return OutcomeKind.DONE
-        elif self._book.takes_calls:
-            request = replace(request, value=call_of("pay", request.id, "a"))
-        return await serve(request)
-
     def _probe(self) -> ClientPlan:
         """Also require that the class answers a call and a read in the recovery phase."""
         probe = super()._probe()
@@ -116,7 +93,7 @@ class ClassSimulation(Simulation):
 
     def _count_situations(self) -> None:
         fired = self.world.fired
-        fired["old state converted"] += int(self._had_old_state and not self._book.takes_calls)
+        fired["old state converted"] += int(self.plan.old_log is not None and not self._book.takes_calls)
         fired["stale change"] += self.invariants.group(LOG).reference.stale_count
         calls = [one for client in self.clients for one in client.told if one.request.verb == "call"]
         fired["call raised"] += sum(map(has_raised, calls))

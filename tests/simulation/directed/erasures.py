@@ -13,12 +13,11 @@ from redpaxos.admin.backup.file import BackupFile, EntryRecord
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.errors import ConflictError, NotDoneError, TrimmedError
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.releases import REFUSED_VALUE_RELEASE
 from redpaxos.paxos.values import ERASED, Command
 from redpaxos.simulation.checkers.pages import PAGES
 from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER
 from tests.helpers.backup_checker import at_stage
-from tests.helpers.retention import PURGING, truncate
+from tests.helpers.retention import truncate
 from tests.simulation.directed.running import (
     ONE_NODE,
     SEPARATE_ROLES,
@@ -350,20 +349,6 @@ def partly_trimmed_slot(run, client):
     for step in run.rng.sample((partial(run.wipe, client), partial(client.trim, entry.revision)), 2):
         step()
         run.sleep(1.0)
-
-
-def unfinalized_upgrade(seed):
-    """A slot with a refused append is truncated while the cluster version does not allow reduced slots."""
-
-    def script(run, client):
-        run.append_with_refused_copy(client)
-        truncate(client)
-        client.trim(2)
-        run.sleep(2.0)
-
-    plan = quiet_plan(seed, SEPARATE_ROLES, window_slots=1, **PURGING)
-    nodes = tuple(replace(node, release=REFUSED_VALUE_RELEASE - 1) for node in plan.nodes)
-    return _ErasingSimulation(replace(plan, nodes=nodes, is_founded=False), script).run()
 
 
 @_seeded(ONE_NODE, has_real_stores=True)

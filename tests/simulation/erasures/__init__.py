@@ -9,13 +9,10 @@ wiping    checks the rows that nodes write, and the stores of wiped nodes
 
 In addition to the simulator's usual properties, the runs check the following:
 
-- The log erases only requested entries that exist, and only after finalization.
+- The log erases only requested entries that exist.
 - Every rewritten row keeps all other values, even if a bit flips in a replica's set of erased revisions.
 - No page, backup, outcome or JSON text has a value that its node must hide.
 - No row or vote of a wiped node has an erased or trimmed value, unless another entry has it too, or it was proposed
   again during the wipe. Every eighth run uses real stores, and searches all their files.
 - After the faults end, an erasure and a wipe succeed, and every replica returns all remaining values.
-
-To save time, only every fifth run has rollback detection, whose broadcasts make non-members known. Only those runs
-check that a wipe notices an absent non-member. Upgrades use the current code with a lower cluster version.
 """

@@ -15,7 +15,6 @@ from redpaxos.paxos.messages.backups import BackupPage
 from redpaxos.paxos.messages.codec import Envelope
 from redpaxos.paxos.messages.log import SlotsPage
 from redpaxos.paxos.messages.wire import Heartbeat
-from redpaxos.paxos.releases import ERASE_RELEASE, HEADERS_RELEASE
 from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.values import ERASED
 from redpaxos.simulation.world.cluster import PRODUCTION
@@ -99,8 +98,6 @@ class HidingChecker:
 
     def _check_erasures(self):
         self._checked_count = len(self._log.erased)
-        if self._invariants.release < ERASE_RELEASE:
-            self._invariants.fail("releases", f"the log has an erasure at release {self._invariants.release}")
         for revision, slot in self._log.erased.items():
             if revision not in self.requested:
                 self._invariants.fail(SURVIVAL, f"slot {slot} erases revision {revision}, which nobody requested")
@@ -136,8 +133,6 @@ class HidingChecker:
     def _check_hidden(self, node, path, revision, value):
         if has_headers([value]):
             self._fired[f"headers in {path}"] += 1
-            if self._invariants.release < HEADERS_RELEASE:
-                self._invariants.fail("releases", f"the log has headers at release {self._invariants.release}")
         slot = self._log.erased.get(revision)
         actor = replica_actor(node)
         if slot is None or actor is None:

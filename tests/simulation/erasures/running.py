@@ -17,7 +17,7 @@ from redpaxos.simulation.scenarios.plan import CLUSTER
 from tests.helpers.parts import Ended
 from tests.simulation.erasures.flips import BitFlips
 from tests.simulation.erasures.hiding import ACTORS, HIDING, SURVIVAL, HidingChecker
-from tests.simulation.erasures.plans import detects_rollbacks, plan_with_erasures
+from tests.simulation.erasures.plans import plan_with_erasures
 from tests.simulation.erasures.seeker import Seeker
 from tests.simulation.erasures.wiping import WIPING, RowChecker, WipeChecker
 from tests.simulation.virtual_threads import VirtualThreads
@@ -195,10 +195,8 @@ class ErasureSimulation(Simulation):
         wiped = client.wipe(skip_absent=skip_absent, timeout=timeout)
         self.world.note("operator", f"has wiped {wiped}")
         self._fired["wipe finished"] += 1
-        # Unless it may skip nodes, a wipe answers for all that have not left the cluster. A non-member becomes known
-        # through the broadcasts of its rollback detection, and might otherwise never send a frame.
-        known = [name for name in self.nodes if detects_rollbacks(self.plan.seed) or self.invariants.is_member(name)]
-        required = [] if skip_absent else [name for name in known if not self.nodes[name].is_absent]
+        # Unless it may skip nodes, a wipe answers for all that have not left the cluster.
+        required = [] if skip_absent else [name for name, node in self.nodes.items() if not node.is_absent]
         covered = [node for name, node in self.nodes.items() if name in wiped or name in required]
         self._fired["value searched for"] += checker.check(covered)
         return wiped

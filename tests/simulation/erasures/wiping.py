@@ -8,7 +8,6 @@ import zlib
 from collections import Counter
 
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.releases import REFUSED_VALUE_RELEASE
 from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.slots.forms import Form, form_by_header, purge_mark
 from redpaxos.paxos.storage.records import Learned, Purged, Repaired, Truncated, Voted
@@ -56,8 +55,6 @@ class RowChecker:
             fail(SURVIVAL, f"{disk.node} rewrites slot {record.slot} as {decode_batch(record.value)}")
         if form_by_header(record.value) is Form.REDUCED and record.slot >= self._truncated[disk.key]:
             fail(SURVIVAL, f"{disk.node} may have to replay the reduced slot {record.slot}")
-        if form_by_header(record.value) is Form.REDUCED and self._invariants.release < REFUSED_VALUE_RELEASE:
-            fail("releases", f"{disk.node} reduces slot {record.slot} at release {self._invariants.release}")
         if ERASED in record.value:
             self._fired[f"wiped slot {type(record).__name__.lower()}"] += 1
             if purge_mark(decode_batch(record.value)) == zlib.crc32(self._log.slots[record.slot].value):

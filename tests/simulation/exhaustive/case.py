@@ -10,15 +10,14 @@ from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.decree_proposer import BACK_OFF
 from redpaxos.paxos.consensus.learner import Learner
 from redpaxos.paxos.consensus.proposer import RETRY, Proposer
-from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.errors import InvariantViolation
 from redpaxos.paxos.groups import LOG, decree_group, is_decree
-from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import Role, RoleGroup
 from redpaxos.paxos.slots.batch import decode_batch
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import Command
+from tests.helpers import node_context
 from tests.simulation.scripted.role_driver import FirstOwner, RoleDriver
 
 CHECKS = frozenset(("agreement", "validity", "one value a ballot", "promise"))
@@ -85,13 +84,15 @@ class Case(Struct, frozen=True):
 
     def make_driver(self, kind: str) -> RoleDriver:
         """Return a new actor of this kind with an empty disk."""
-        context = NodeContext(self.node_of(kind), majority(self.acceptors))
+        context = node_context.context(self.node_of(kind), self.acceptors)
         assemble = getattr(assembly, f"assemble_{kind.split(maxsplit=1)[0]}")
         if context.node in self.first_owners:
             assemble = partial(assemble, first_ballots=FirstOwner(context))
 
         def make_role_group(store_reader: StoreReader) -> RoleGroup:
             roles = assemble(context, self.group, store_reader).roles
+            # The log counts as upgraded, so that its slots have only what clients ask for.
+            context.releases.executed = context.releases.cluster
             return RoleGroup(context.node, [role for role in roles if self._has_part(kind, role)])
 
         return RoleDriver(make_role_group)

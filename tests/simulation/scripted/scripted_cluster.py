@@ -29,11 +29,11 @@ from redpaxos.paxos.membership.admission import LISTEN, Admission
 from redpaxos.paxos.messages.local import Begin, Executed, Expired, Message, Propose, StartCampaign
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, Submit, WireMessage
-from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import CloseSession, Command, OpenSession, Operations
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Remark, Row, describe, describe_value, draw
+from tests.helpers import node_context
 from tests.simulation.exhaustive.case import CHECKS
 from tests.simulation.exhaustive.verdict import chosen_by_votes, judge
 from tests.simulation.scripted.actor_checker import ActorChecker
@@ -250,21 +250,23 @@ class ScriptedCluster:
         return list(self._operation_counts).index(client) + 1
 
     def _context(self, name: str) -> NodeContext:
-        return NodeContext(name, majority(self._acceptors))
+        return node_context.context(name, self._acceptors)
 
     def _driver(self, name: str) -> RoleDriver:
         if self._is_first_start and name[0] == "a":
             return RoleDriver(partial(self._make_unadmitted, name))
+        assemble = getattr(assembly, _MAKERS[name[0]])
         if name == self._first_owner:
-            return RoleDriver(
-                partial(
-                    assembly.assemble_proposer,
-                    self._context(name),
-                    self.group,
-                    first_ballots=FirstOwner(self._context(name)),
-                )
-            )
-        return RoleDriver(partial(getattr(assembly, _MAKERS[name[0]]), self._context(name), self.group))
+            assemble = partial(assemble, first_ballots=FirstOwner(self._context(name)))
+        context = self._context(name)
+
+        def make_role_group(store_reader: StoreReader) -> RoleGroup:
+            role_group = assemble(context, self.group, store_reader)
+            # The log counts as upgraded, so that its slots have only what the script proposes.
+            context.releases.executed = context.releases.cluster
+            return role_group
+
+        return RoleDriver(make_role_group)
 
     def _make_unadmitted(self, name: str, store_reader: StoreReader) -> RoleGroup:
         context = self._context(name)

@@ -96,7 +96,6 @@ DIRECTED = _by_name(
     _directed(erasures.stale_reads, (_PAGES, "rpc.log_reader", "rpc.selection_reader")),
     _directed(erasures.unannounced_erasure, ("paxos.replica.erasure_barrier",)),
     _directed(erasures.undeleted_votes, _WIPES),
-    _directed(erasures.unfinalized_upgrade, ("paxos.replica.purge",)),
     _directed(erasures.votes_beyond_the_log, _WIPES),
     _directed(producers.resumed_producers, ("rpc.producer",)),
     _directed(restores.poll_before_a_restore, (_PAGES,)),

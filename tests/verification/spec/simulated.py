@@ -19,7 +19,8 @@ def plan_of(seed: int, *, event_bound: float = 1.5) -> Plan | None:
     plan = draw_general(seed)
     if any(fault.kind in ("wipe", "wrong disk") for fault in plan.faults):
         return None
-    return replace(plan, chaos_seconds=min(plan.chaos_seconds, event_bound))
+    # The votes of an old log would be missing from the trace.
+    return replace(plan, chaos_seconds=min(plan.chaos_seconds, event_bound), old_log=None)
 
 
 def shape_of(plan: Plan) -> Shape:

@@ -21,7 +21,7 @@ from redpaxos.paxos.messages.codec import Codec, Envelope
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import Command
 from redpaxos.simulation.scenarios.plan import Plan
-from tests.helpers.cluster import MEMBERS, Cluster
+from tests.helpers.cluster import ACTORS, MEMBERS, Cluster
 from tests.helpers.histories import Chronicle
 from tests.helpers.servers import RedisServer
 from tests.verification.mutations.catalogue.all import BY_NAME
@@ -235,9 +235,9 @@ class Recorder:
             self.envelopes.append(envelope)
 
 
-def _have_a_history(cluster: Cluster, client: Client, options: tuple[str, ...]) -> None:
+def _have_a_history(cluster: Cluster, client: Client) -> None:
     """Send commands, kill the leader, send more commands, restart the leader, and decide a decree."""
-    cluster.start(options=options)
+    cluster.start()
     cluster.settle(client)
     for number in range(5):
         client.propose(number, id=f"before-{number}", timeout=20.0)
@@ -245,7 +245,7 @@ def _have_a_history(cluster: Cluster, client: Client, options: tuple[str, ...]) 
     cluster.kill(leader)
     for number in range(5):
         client.propose(number, id=f"after-{number}", timeout=20.0)
-    cluster.start(leader, options=options)
+    cluster.start(leader)
     client.decide("colour", "blue", timeout=20.0)
     cluster.logs(client)
 
@@ -255,17 +255,19 @@ def _have_a_history(cluster: Cluster, client: Client, options: tuple[str, ...]) 
 @pytest.mark.processes
 def test_the_trace_of_real_nodes_is_a_behaviour_of_the_model(tmp_path: Path) -> None:
     chronicle = Chronicle()
-    # From release 4 on, Redis does not carry a leader's own votes. The simulated runs show these.
-    (config := tmp_path / "redpaxos.toml").write_text("[settings]\nmax_cluster_version = 3\n")
+    # Redis does not carry a leader's own votes, so the roles have separate processes. The simulated runs show those.
     with RedisServer() as server:
         recorder = Recorder(server)
-        with Cluster(server, tmp_path / "nodes", connect=chronicle.connect) as cluster, cluster.client() as client:
-            _have_a_history(cluster, client, ("--config", str(config)))
+        with (
+            Cluster(server, tmp_path / "nodes", connect=chronicle.connect, layout=ACTORS) as cluster,
+            cluster.client() as client,
+        ):
+            _have_a_history(cluster, client)
         recorder.receive()
         recorder.close()
     traces = [events_of(recorder.envelopes, group) for group in (LOG, decree_group("colour"))]
     ballots = {event.fields["ballot"] for event in traces[0] if event.kind == "Accept"}
     assert len({ballot.node for ballot in ballots}) > 1
     assert all({"Prepare", "Promise", "Accept", "Accepted"} <= {event.kind for event in events} for events in traces)
-    assert refusals(_SHAPE, traces) == []
+    assert refusals(Shape(MEMBERS, tuple(sorted(cluster.roles))), traces) == []
     assert chronicle.contradictions() == []

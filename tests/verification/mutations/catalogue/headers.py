@@ -7,23 +7,12 @@ _PLAIN = "no reader gets headers as part of a value"
 
 MUTANTS = (
     Mutant(
-        "an old frame loses the headers",
-        "detached",
-        "headers=headers",
-        "headers=()",
-        "every reader of entries gets the headers",
-        _SIMULATED,
-    ),
-    Mutant(
         "headers outlive an erasure",
         "Erasures.hide",
         "value=ERASED",
         "value=each.value[:each.value.find(10) + 1] + ERASED",
         "headers are erased with their value",
         _SIMULATED,
-    ),
-    Mutant(
-        "an old client gets stored values", "Envelopes.make", "release < HEADERS_RELEASE", "False", _PLAIN, _SIMULATED
     ),
     Mutant("a JSON channel gets stored values", "chosen_texts", "value[:2] == MARK", "False", _PLAIN, _SIMULATED),
     Mutant("a page of slots has stored values", "_for_any_client", "bare(value)", "value", _PLAIN, _SIMULATED),

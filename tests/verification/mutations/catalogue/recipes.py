@@ -3,7 +3,6 @@
 from tests.verification.mutations.mutant import Mutant
 
 TEST = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_under_the_faults_of_its_users"
-BEFORE_FINALIZATION = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_before_finalization"
 CLAIMS = "tests/paxos/machines/kv/test_claims.py::"
 BROKEN = "(of the recipe)"
 
@@ -96,15 +95,6 @@ MUTANTS = (
         "checked_value(value), ephemeral=True",
         "no item is lost",
         TEST + "[queue]",
-        BROKEN,
-    ),
-    Mutant(
-        "each worker has claims of its own to an item",
-        "Queue._line_to",
-        "entry.key + CLAIM_MARK",
-        "self._store.session.thread.name + entry.key + CLAIM_MARK",
-        "no item is claimed twice",
-        BEFORE_FINALIZATION + "[queue]",
         BROKEN,
     ),
     Mutant(

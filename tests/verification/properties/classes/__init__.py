@@ -2,7 +2,6 @@
 
     sources    generates a design, and writes the source of its old and new version
     comparing  generates steps, and runs them on the replicated class and on a plain object
-    remote     runs comparisons in a process of an earlier release
 
 `python -m tests.verification.properties.classes FIRST END` searches a range of seeds.
 """
