@@ -160,7 +160,7 @@ class ProcessGateway(_Reachable):
     def __init__(self, url, cluster, *arguments, number=0, program=(sys.executable, "-m", "redpaxos", "gateway")):
         super().__init__()
         command = [*program, "run", "--redis", url, "--cluster", cluster, "-o", "json"]
-        command += ["--listen", f"127.0.0.1:{number}", "--calculator", find_server(), *arguments]
+        command += ["--listen", f"127.0.0.1:{number}", "--redis-server-path", find_server(), *arguments]
         environment = {name: value for name, value in os.environ.items() if not name.startswith("REDPAXOS_")}
         self.process = start_child(command, subprocess.PIPE, errors=2, environment=environment)
         with self.process.stdout as output:
