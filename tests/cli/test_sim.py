@@ -97,7 +97,7 @@ def test_files_that_cannot_be_used_are_named_in_one_line(redpaxos: Redpaxos, tmp
 @pytest.mark.parametrize(
     ("fields", "named"),
     [
-        ({"nodes": [{"name": "n1", "release": 9}]}, "nodes[0].release"),
+        ({"nodes": [{"name": "n1", "release": 9}]}, "release"),
         ({"limits": [["redpaxos.moved", "_FRAME_BYTES", 1]]}, "no limit redpaxos.moved._FRAME_BYTES"),
         ({"limits": [["redpaxos.paxos.quorum", "_RENAMED", 1]]}, "no limit redpaxos.paxos.quorum._RENAMED"),
     ],

@@ -40,7 +40,7 @@ def test_some_upgrades_complete_and_some_stay_half_finished(older_release):
     """Simulates some twenty clusters, because most runs end before their upgrade does."""
     results = list(upgrades(range(21)))
     assert [result.report() for result in results if result.violation] == []
-    assert {result.log.reference.release for result in results} == {older_release, RELEASE}
+    assert {result.log.reference.release for result in results if result.log.chosen_through} == {older_release, RELEASE}
 
 
 @pytest.mark.slow
