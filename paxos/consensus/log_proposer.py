@@ -135,7 +135,8 @@ class LogProposer(Proposer):
         if isinstance(phase, Idle):
             return NOTHING
         # A log that is behind the cluster version gets its `Upgrade` once all earlier slots are executed (upgrades.py).
-        if self._releases.is_log_behind and 0 < phase.next_slot == self._executed_end and not phase.is_paused:
+        is_log_executed = phase.next_slot > 0 and phase.next_slot == self._executed_end
+        if is_log_executed and self._releases.executed < self._releases.cluster and not phase.is_paused:
             return self._send_proposals(phase, [phase.propose_next(self._batch_of(phase.ballot, ()))])
         if not (self.queue.actions or phase.lost):
             return NOTHING
@@ -205,7 +206,7 @@ class LogProposer(Proposer):
         return NOTHING
 
     def _has_free_slot(self, phase: Leading) -> bool:
-        if self._releases.is_log_behind and phase.next_slot > 0:
+        if self._releases.executed < self._releases.cluster and phase.next_slot > 0:
             return False
         return not phase.is_paused and phase.next_slot < END_SLOT and phase.has_room(self._settings)
 
