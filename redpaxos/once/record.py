@@ -126,10 +126,11 @@ class LockedRecord:
         while the cluster is unreachable.
         """
         value = msgspec.json.encode(record) if record else b""
-        if not self._if_unchanged([_write_of(self.key, value, ttl)]):
+        superseded = [Delete(key) for key in self.stored_keys if key != self.key]
+        if not self._if_unchanged([_write_of(self.key, value, ttl), *superseded]):
             return False
         self.known = record
-        self._values[self.key] = value
+        self._values = dict.fromkeys(self._keys, b"") | {self.key: value}
         return True
 
     def acquire(self, wait: float) -> bool:

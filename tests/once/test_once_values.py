@@ -203,6 +203,7 @@ def test_a_start_under_the_printed_key_counts_as_a_dead_worker(client, keys):
     runs = []
     pay = once(client, key="pay/{order}")(lambda order: runs.append(order) or "paid")
     assert (pay(7.0), pay(7.0), pay(7), runs) == ("paid", "paid", "paid", [7.0])
+    assert [item.key for item in client.kv.items("once/")] == ["once/pay/7"]
 
 
 def test_a_job_has_one_lock_and_one_record(client):
