@@ -18,7 +18,6 @@ from redpaxos.admin.backup.file import (
     MachineRecord,
     Record,
     Summary,
-    marked,
     read_header,
     write_file,
     write_records,
@@ -98,7 +97,7 @@ def save(
         tracked(state.saved_keys(), progress, "saving keys", moment.key_count),
         tracked(_pieces(images), progress, "saving state machine chunks"),
         streams,
-        marked(tracked(entries, progress, "saving log entries")),
+        tracked(entries, progress, "saving log entries"),
         tracked(state.decrees(), progress, "saving decrees"),
         [state.summary],
     )
