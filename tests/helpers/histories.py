@@ -292,10 +292,10 @@ class _RecordedClient(Client):
             self._saw(f"{DECREE}/{name}", ("query",), label_of(decision.id, decision.json), invoked)
         return decision
 
-    def entries(self, from_revision: int = 1, *, timeout: float = 10.0, **options: Any) -> Iterator[Entry]:
+    def _stored_entries(self, from_revision: int | None, **options: Any) -> Iterator[Entry]:
         invoked, seen = time.monotonic_ns(), []
         try:
-            for entry in super().entries(from_revision, timeout=timeout, **options):
+            for entry in super()._stored_entries(from_revision, **options):
                 seen.append(label_of(entry.id, entry.value))
                 yield entry
         finally:
