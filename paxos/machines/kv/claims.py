@@ -1,8 +1,8 @@
 """Find unclaimed keys, and wake one waiting client for each key that becomes free.
 
-A claim on a key is itself a key, made of the claimed key, CLAIM_MARK and a revision. Release 3 clients append such keys
-directly, and the store treats them like the claims that it creates itself. All claim state is therefore in the keys,
-and snapshots need no extra data.
+A claim on a key is itself a key, made of the claimed key, CLAIM_MARK and a revision. The log of release 3 appends such
+keys directly, and the store treats them like the claims that it creates itself. All claim state is therefore in the
+keys, and snapshots need no extra data.
 
 A waiting client is known only to the node that it queried, and is not part of the replicated state. So no key is ever
 reserved for a dead client.
