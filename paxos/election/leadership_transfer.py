@@ -3,7 +3,8 @@
 A client can request a transfer, and a leader starts one before it shuts down.
 1. The leader asks whether the transferee is ready, and keeps proposing meanwhile. The transferee is ready once it has
    learned what is chosen and can reach a quorum. It may lack copies of the proposals without an id that were published
-   earlier. Those are not retried, so the leader first commits them, in up to half of the remaining time.
+   earlier. Those are not retried, so the leader first commits them, in up to half of the remaining time. At
+   least half an election timeout remains.
 2. The leader pauses proposing until everything in flight is chosen. Then it instructs the transferee to campaign.
 3. If the transferee does not appear as leader within an election timeout, the old leader resumes.
    A leader that is about to stop then commits its proposals without an id, in half an election timeout, and resigns.
@@ -306,6 +307,8 @@ class LeadershipTransfer:
         phase = self.phase
         if phase.awaited_number is None:
             phase.awaited_number = self._copies.begin_drain()
+            # Even a `Ready` in the last tick must leave time for the mark. Without it, equal values can be lost.
+            phase.ticks_left = max(phase.ticks_left, self._take_over_ticks // 2)
             phase.spare_ticks = max(1, phase.ticks_left // 2)
         return phase.ticks_left > phase.spare_ticks and self._copies.is_draining(phase.awaited_number)
 
