@@ -54,6 +54,8 @@ HEARSAY = Plan(
     faults=(
         Fault(0.7, "isolated", ("n2", "n1", "n3"), 0.8),
         Fault(1.6, REPLACED, ("n1", "z1")),
+        # So z1 first gets the votes of n2, which knows nothing.
+        Fault(1.6, "isolated", ("z1", "n3"), 0.4),
         Fault(3.0, "crash", ("n3",), 9.0),
     ),
     chaos_seconds=5.0,

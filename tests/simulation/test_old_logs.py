@@ -11,6 +11,7 @@ import pytest
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.stale_stores import StaleStoreGuard
+from redpaxos.paxos.rollback_detection.own_store import OwnStore
 from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import Plan
@@ -39,18 +40,35 @@ def first_violation(draw: Draw, seeds: Iterable[int], *mutants: str) -> Violatio
         return next((result.violation for result in runs(draw, seeds) if result.violation is not None), None)
 
 
-@pytest.mark.slow
-def test_a_stale_log_does_no_harm_and_is_detected() -> None:
-    """Simulates whole clusters, one for each seed."""
+def fired_without_harm() -> Counter[str]:
+    """Simulate twenty clusters with stale logs, and return what has happened in them."""
     fired: Counter[str] = Counter()
     for result in runs(roll_back_proposer, range(20)):
         assert result.violation is None, result.report()
         fired.update(result.fired)
     assert fired["old log"] > 12
-    assert fired["old log found out"] > 0
+    return fired
+
+
+@pytest.fixture
+def without_witnesses(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Act as if no node had recorded the lost writes. Otherwise rollback detection nearly always comes first."""
+    monkeypatch.setattr(OwnStore, "has_reached", lambda *_: True)
+
+
+@pytest.mark.slow
+def test_a_stale_log_does_no_harm_and_is_detected() -> None:
+    assert fired_without_harm()["stranger refused"] > 12
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("without_witnesses")
+def test_a_stale_log_without_a_witness_does_no_harm_and_is_detected_by_its_ballots() -> None:
+    assert fired_without_harm()["old log found out"] > 0
 
 
 @pytest.mark.prove
+@pytest.mark.usefixtures("without_witnesses")
 def test_a_node_with_a_stale_log_may_stop_only_for_that_reason(monkeypatch: pytest.MonkeyPatch) -> None:
     def fail(self: StaleStoreGuard, ballot: Ballot, round_used: int) -> None:
         if ballot.node == self._node and ballot.round > round_used:
@@ -63,6 +81,7 @@ def test_a_node_with_a_stale_log_may_stop_only_for_that_reason(monkeypatch: pyte
 
 
 @pytest.mark.prove
+@pytest.mark.usefixtures("without_witnesses")
 def test_counting_a_vote_for_a_forgotten_value_decides_two_values() -> None:
     violation = first_violation(
         roll_back_first_ballot_owner, range(400), "a learner counts votes of a decree for another value"
@@ -72,6 +91,7 @@ def test_counting_a_vote_for_a_forgotten_value_decides_two_values() -> None:
 
 
 @pytest.mark.prove
+@pytest.mark.usefixtures("without_witnesses")
 def test_leading_twice_at_one_ballot_breaks_the_log() -> None:
     guards_off = (
         "a campaign is below a ballot that was heard of",
