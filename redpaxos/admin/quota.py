@@ -54,6 +54,14 @@ class Usage(NamedTuple):
         return f"{state}, {self.percent} % of its quota of {size_text(self.quota_bytes)}"
 
     @property
+    def record_clause(self) -> str:
+        """What follows `line` to give the size of the hidden records, or an empty string if there are none."""
+        if not self.record_bytes:
+            return ""
+        limit = f" of their {size_text(self.record_limit_bytes)}" if self.record_limit_bytes else ""
+        return f"; the hidden records of producers and consumers use {size_text(self.record_bytes)}{limit}"
+
+    @property
     def warning(self) -> str:
         """Advice for the operator, or an empty string while there is enough space."""
         if self.percent < _WARNING_PERCENT:
@@ -67,8 +75,8 @@ class Usage(NamedTuple):
             return ""
         return (
             f"hidden records use {size_text(self.record_bytes)} of their {size_text(self.record_limit_bytes)}, "
-            "beyond which new producer ids get no record: use fewer ids, or set a higher quota than that with "
-            "`redpaxos quota set SIZE`"
+            "beyond which new producer ids get no record, and workers cannot park streams: use fewer ids, or set a "
+            "higher quota than that with `redpaxos quota set SIZE`"
         )
 
 

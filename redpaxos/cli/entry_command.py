@@ -9,13 +9,26 @@ from contextlib import suppress
 
 from redpaxos.cli import guardian
 from redpaxos.cli.child_process import die_with
+from redpaxos.consumers.backlog import Call
+from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.failures import CommandError
-from redpaxos.consumers.handlers import UnusableHandlerError
+from redpaxos.consumers.handlers import Handler, UnusableHandlerError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.published.announcements import chosen_text
 from redpaxos.paxos.values import Entry
 
 _LONGEST_WAIT_SECONDS = 2_000_000  # poll() accepts no more.
+
+
+class CommandHandler(Handler):
+    """Passes a command the entries of each call as they are stored."""
+
+    def __init__(self, dispatcher: Dispatcher, command: "EntryCommand") -> None:
+        super().__init__(dispatcher, lambda call: command.run(call.entries, call.attempt))
+
+    def argument_of(self, call: Call) -> object:
+        """Return the call itself."""
+        return call
 
 
 class EntryCommand:
@@ -35,10 +48,12 @@ class EntryCommand:
             start_new_session=True,
         )
 
-    def run(self, entries: list[Entry]) -> None:
+    def run(self, entries: list[Entry], attempt: int = 1) -> None:
         """Run the command with one line for each entry. Raises CommandError if it fails."""
         name = self._command[0]
         lines = [chosen_text(LOG, entry).replace(b"\n", b" ").replace(b"\r", b" ") + b"\n" for entry in entries]
+        if attempt > 1:  # Like the other keys, it is left out while it has its default.
+            lines = [line.removesuffix(b"}\n") + b',"attempt":%d}\n' % attempt for line in lines]
         try:
             code = self._exit_code(b"".join(lines))
         except subprocess.TimeoutExpired:

@@ -1,170 +1,251 @@
-"""A worker's view of an actor that handles its entries: whether it has started, is idle, and can handle an entry."""
+"""Make a worker's calls on the thread of an actor, its *receiver*, through Pykka's public messages.
+
+A thread of the worker takes a call, and sends the actor a function that makes it. That function then takes further
+calls by itself until another message arrives, so a run of calls costs no thread switch.
+"""
 
 import inspect
 import math
-import queue
-import sys
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from functools import partial
 from time import monotonic
-from traceback import walk_tb
 from types import FunctionType, MethodType
-from typing import Any, NamedTuple
+from typing import Any
 
 import pykka
-from pykka.messages import ProxyGetAttr
+from pykka.messages import ProxyCall, ProxyGetAttr, ProxySetAttr
 
-from redpaxos.consumers.calls import Call
+from redpaxos.consumers.backlog import Call
+from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.failures import log
-from redpaxos.consumers.handlers import CHECK_SECONDS, ActorAnswer, UnusableHandlerError
+from redpaxos.consumers.handlers import (
+    ActorAnswer,
+    Handler,
+    Raised,
+    UnusableHandlerError,
+    is_fatal,
+    is_final,
+    unanswered_by,
+)
 from redpaxos.rpc import spans
-from redpaxos.rpc.futures import Reply, wait_for
-from redpaxos.rpc.thread import ClientThread
+from redpaxos.rpc.futures import Bell, Reply
 from redpaxos.support.actor_failures import thread_of_actor
 from redpaxos.support.stacks import describe_stack
 from redpaxos.support.text import printable
+from redpaxos.support.threads import start_thread
 
 START_SECONDS = 10.0
 """A start that takes longer than this is logged."""
 
-LOOKUP = ProxyGetAttr(attr_path=("on_receive",))
-"""A message that Pykka answers itself, without calling the actor."""
-
 _STOCK_MODULES = ("pykka.", "redpaxos.actors.")
+_HOOK = "_redpaxos_run"  # An attribute of the actor, which calls its argument.
+_WAIT_SECONDS = 3.0  # A retry waits for a call of a healthy actor until that call is this old.
 
 
-class Receiver:
-    """One actor of a worker."""
+def handler_for(dispatcher: Dispatcher, function: Any) -> Handler:
+    """Return a receiver if the function is a running actor's ask(), and otherwise an ordinary handler."""
+    # A program's own ask() may be any function, so it stays on the caller's thread.
+    if _is_stock(function) and function.__name__ == "ask" and function.__self__.is_alive():
+        return Receiver(dispatcher, function.__self__)
+    return Handler(dispatcher, function)
 
-    def __init__(self, actor: pykka.ActorRef[Any]) -> None:
+
+class Receiver(Handler):
+    """One actor of a worker. `peers` are all its actors."""
+
+    def __init__(self, dispatcher: Dispatcher, actor: pykka.ActorRef[Any], peers: "Sequence[Receiver]" = ()) -> None:
+        super().__init__(dispatcher, lambda argument: ActorAnswer(actor, actor.ask(argument, block=False)))
         self.actor = actor
-        self.actor_class: type = getattr(actor, "actor_class", object)
-        self.thread_id = 0
-        self.last_call: Call | None = None
-        self.failure_count = 0  # How many of its calls have failed since the last success.
-        # A mock has no inbox.
-        self._inbox: Any = getattr(actor, "actor_inbox", None) if issubclass(type(actor), pykka.ActorRef) else None
-        # Whether the actor's own thread may queue its entries. A custom ask() must run, and a custom inbox may block.
-        has_plain_inbox = type(self._inbox) is queue.Queue and not self._inbox.maxsize
-        self.is_plain = has_plain_inbox and _module_of(actor.ask).startswith("pykka.")
-        self._answer: _Answer | None = None
-        self._is_checked = self._inbox is None
+        self.actor_class = getattr(actor, "actor_class", object)
+        self.started: Reply[None] = Reply()
+        self.blames_entries = True
+        self.has_exited = False  # Whether a call has ended the actor, which Pykka is about to stop.
+        self.call: Call | None = None  # Its present call.
+        self._peers = peers
+        self._is_ailing = False  # Whether its last call has failed.
+        self._instance: Any = None  # The actor itself. It stays None if entries must pass the actor's own ask().
+        self._turn = threading.Lock()  # While the actor is busy, no other thread takes a call that would only queue up.
+        start_thread("redpaxos-receiver", self._watch_start)
 
     @property
-    def has_started(self) -> bool:
-        """Whether on_start() is known to have returned."""
-        has_answered = self._answer is not None and self._answer.done()
-        return self._is_checked or (has_answered and self.actor.is_alive())
+    def is_alive(self) -> bool:
+        """Whether the actor can take further calls."""
+        return self.actor.is_alive() and not self.has_exited
 
     @property
-    def is_idle(self) -> bool:
-        """Whether the worker's last call to this actor is over."""
-        call = self.last_call
-        return call is None or call.has_ended or call.is_withdrawn
+    def is_stopping(self) -> bool:
+        """Whether the worker or one of its actors was stopped."""
+        return super().is_stopping or not all(each.actor.is_alive() for each in (self, *self._peers))
 
-    def ask(self, message: object, activate: spans.Activate | None) -> ActorAnswer:
-        """Send a message without waiting. `activate` has its span, which only a program's own ask() must pass on."""
-        if activate is None or self._inbox is None or not _is_stock(self.actor.ask) or not self.actor.is_alive():
-            return ActorAnswer(self.actor, self.actor.ask(message, block=False))
-        envelope = _TracedEnvelope(message, self.thread_id, activate)
-        self._inbox.put(envelope)
-        return ActorAnswer(self.actor, envelope.future)
+    # ---- starting ----------------------------------------------------------------------------------------------------
 
-    def watch_start(self) -> None:
-        """Queue a lookup, whose answer shows that on_start() has returned; idempotent."""
-        if self._inbox is not None and self._answer is None:
-            self._answer = _Answer()
-            self._inbox.put(_Envelope(LOOKUP, self._answer))
+    def _watch_start(self) -> None:
+        try:
+            if issubclass(type(self.actor), pykka.ActorRef):  # A mock has no start.
+                self._await_start()
+        except Exception as error:
+            self.started.finish(error=error)
+        else:
+            self.started.finish()
 
-    def await_start(self, client: ClientThread, consumer: str) -> None:
-        """After watch_start(), wait until on_start() has returned, or the client is closed.
-
-        Raises ActorDeadError if the actor stops first, and UnusableHandlerError if it would drop or fail every entry.
-        """
-        if self._is_checked:
-            return
-        assert self._answer is not None
+    def _await_start(self) -> None:
+        """Wait until on_start() has returned. Raises UnusableHandlerError if the actor would drop every entry."""
+        answer = ActorAnswer(self.actor, pykka.ActorRef.ask(self.actor, ProxyGetAttr(()), block=False))
         warn_at = monotonic() + START_SECONDS
-        while self.actor.is_alive() and not wait_for(self._answer, CHECK_SECONDS):
-            client.pause(0)  # This raises once the client is closed.
+        while not answer.wait():
+            if self.dispatcher.halted.done():
+                return
             if monotonic() >= warn_at:
                 line = "consumer %s: a worker cannot join until %s has started, which is blocked in %s"
                 stack = describe_stack(thread_of_actor(self.actor), self.actor_class)
-                log.warning(line, consumer, self.actor, printable(stack))
+                log.warning(line, self.dispatcher.job.keys.name, self.actor, printable(stack))
                 warn_at = math.inf
         if not self.actor.is_alive():
             raise pykka.ActorDeadError(f"{self.actor} stopped before handling an entry")
-        self.thread_id, on_receive = self._answer.take()
-        # A program's own ask() may turn an entry into any other message.
-        if _is_stock(self.actor.ask) and _drops_entries(self.actor_class, on_receive):
+        # A program's own ask() may turn an entry into any other message, and so may an actor's own dispatch.
+        if not (_is_stock(self.actor.ask) and _has_stock_dispatch(self.actor_class)):
+            return
+        instance: Any = answer.get()
+        if _module_of(instance.on_receive).startswith(("pykka.", "redpaxos.actors.member")):
             name = self.actor_class.__name__
             raise UnusableHandlerError(f"{name} would drop every entry: give it a method on_receive(self, entry)")
-        self._is_checked = True
+        ActorAnswer(self.actor, self.actor.ask(ProxySetAttr((_HOOK,), lambda run: run()), block=False)).get()
+        self._instance = instance
 
+    # ---- on a thread of the worker -----------------------------------------------------------------------------------
 
-def receivers_of(handler: Any) -> list[Receiver]:
-    """Return the receiver if a handler is a running actor's ask(), and otherwise none."""
-    # A program's own ask() may be any function, so it stays on the caller's thread.
-    if not _is_stock(handler) or handler.__name__ != "ask":
-        return []
-    return [Receiver(handler.__self__)] if handler.__self__.is_alive() else []
+    def serve(self, bell: Bell, on_call: Callable[[], None]) -> Call | None:
+        """Wait for a call, and have the actor make it and those that follow immediately."""
+        with self._turn:
+            if (call := self._next_call(bell)) is None:
+                return None
+            on_call()
+            self.call = call
+            result = None
+            if is_direct := self._instance is not None and call.cause is None and spans.observer is None:
+                call, result = self._lend(call)
+        if not is_direct:
+            self.make(call, continues=False)
+        elif result is not None:
+            self.finish(call, result)
+        self.call = None
+        return call
 
+    def note_abandoned(self) -> None:
+        """Let the next calls queue up behind one that hangs, so that they too reach their time limit."""
+        self._turn = threading.Lock()
 
-class _Answer(Reply[tuple[int, object]]):
-    """The future of a lookup, which also notes the actor's thread."""
+    def start(self, call: Call, activate: spans.Activate | None = None) -> object:
+        """Begin one call, and return its future."""
+        if self._instance is None or call.cause is not None:
+            return super().start(call)
+        return self._run(partial(self._receive_one, call, activate))
 
-    def set(self, value: object = None) -> None:
-        self.finish((threading.get_ident(), value))
+    def fail(self, call: Call, error: BaseException) -> None:
+        """Report the failure of a call, unless the actor's thread has done so."""
+        if self.dispatcher.is_open(call):
+            self._is_ailing |= call.cause is None
+            super().fail(call, error)
 
-    def set_exception(self, exc_info: Any = None) -> None:
-        error = (exc_info or sys.exc_info())[1]
-        modules = [str(frame.f_globals.get("__name__")) for frame, _ in walk_tb(getattr(error, "__traceback__", None))]
-        # A program that dispatches its messages itself need not know lookups.
-        if not modules or not all(each.startswith(_STOCK_MODULES) for each in modules):
-            self.set()
-            return
-        problem = f"the installed Pykka cannot take a worker's messages, and has raised {error!r}"
-        self.finish(error=UnusableHandlerError(f"{problem}: install a release that redpaxos supports, such as 4.5"))
+    def _next_call(self, bell: Bell) -> Call | None:
+        dispatcher = self.dispatcher
+        while not dispatcher.halted.outcomes:
+            call = dispatcher.poll(bell.ring, is_ailing=self._is_ailing, takes_retries=self._takes_retries())
+            if call is not None:
+                return call
+            bell.sleep(None)
+        return None
 
+    def _takes_retries(self) -> bool:
+        """Return False if a healthy actor should get them. One that fails quickly is nearly always the idle one."""
+        if not self._is_ailing:
+            return True
+        calls = [each.call for each in self._peers if not each._is_ailing]  # noqa: SLF001
+        return all(call is not None and monotonic() >= call.started_at + _WAIT_SECONDS for call in calls)
 
-class _Envelope(NamedTuple):
-    """The fields of the envelope that Pykka creates for ask()."""
+    def _lend(self, first: Call) -> tuple[Call, object]:
+        """Let the actor make calls. Return the last, with its result unless that is reported."""
+        dispatcher = self.dispatcher
+        try:
+            answer = self._run(partial(self._receive_many, first))
+        except pykka.ActorDeadError as error:
+            return first, Raised(error)
+        try:
+            while not answer.wait():
+                if (dispatcher.halted.done() or dispatcher.is_paused) and dispatcher.withdraw(first):
+                    return first, None
+        except BaseException:  # Such as Ctrl-C. The actor's call continues, and may return a future.
+            start_thread("redpaxos-handler", lambda: self._finish_later(first, answer))
+            raise
+        return self._outcome_of(first, answer)
 
-    message: object
-    reply_to: _Answer
+    def _finish_later(self, first: Call, answer: ActorAnswer) -> None:
+        call, result = self._outcome_of(first, answer)
+        if result is not None and self.dispatcher.is_open(call):
+            self.finish(call, result)
 
+    def _outcome_of(self, first: Call, answer: ActorAnswer) -> tuple[Call, object]:
+        try:
+            outcome: Any = answer.get()
+        except Exception as error:
+            return self.call or first, Raised(error)
+        return outcome[0], outcome[1]
 
-class _TracedEnvelope:
-    """Like the envelope of ask(), but makes a span current on the actor's thread until the actor answers."""
+    def _run(self, function: Callable[[], object]) -> ActorAnswer:
+        return ActorAnswer(self.actor, self.actor.ask(ProxyCall((_HOOK,), (function,), {}), block=False))
 
-    def __init__(self, message: object, thread_id: int, activate: spans.Activate) -> None:
-        self.future: pykka.Future[object] = pykka.ThreadingFuture()
-        self._message = message
-        self._thread_id = thread_id
-        self._activate = activate
-        self._deactivate: Callable[[], None] | None = None
+    # ---- on the actor's thread ---------------------------------------------------------------------------------------
 
-    @property
-    def message(self) -> object:
-        if self._deactivate is None and threading.get_ident() == self._thread_id:  # An inbox may read it earlier.
-            self._deactivate = self._activate()
-        return self._message
+    def _receive_many(self, call: Call) -> tuple[Call, object]:
+        dispatcher, actor = self.dispatcher, self._instance
+        if (dispatcher.halted.done() and self._put_back(call)) or not dispatcher.take_over(call):
+            return call, None
+        has_no_message = actor.actor_inbox.empty
+        while True:
+            try:
+                result = actor.on_receive(self.argument_of(call))
+            except BaseException as error:
+                self._fail_here(call, error)
+                return call, None
+            self._is_ailing = False
+            if result is not None and not is_final(result):
+                return call, result
+            if not has_no_message():
+                dispatcher.end(call, None)
+                return call, None
+            if (following := dispatcher.advance(call)) is None:
+                return call, None
+            call = following
+            self.call = call
 
-    @property
-    def reply_to(self) -> "_TracedEnvelope":
-        return self
+    def _put_back(self, call: Call) -> bool:
+        return self.dispatcher.take_over(call) and self.dispatcher.withdraw(call)
 
-    def set(self, value: object = None) -> None:
-        self._leave_span()
-        self.future.set(value)
+    def _receive_one(self, call: Call, activate: spans.Activate | None) -> object:
+        if not self.dispatcher.take_over(call):
+            return Raised(pykka.ActorDeadError("the call was withdrawn"))
+        deactivate = None if activate is None else activate()
+        try:
+            result = self._instance.on_receive(self.argument_of(call))
+        except BaseException as error:
+            self._fail_here(call, error)
+            return Raised(error)
+        finally:
+            if deactivate is not None:
+                deactivate()
+        self._is_ailing = False
+        return result
 
-    def set_exception(self, exc_info: Any = None) -> None:
-        self._leave_span()
-        self.future.set_exception(exc_info)
-
-    def _leave_span(self) -> None:
-        if self._deactivate is not None:
-            self._deactivate()
+    def _fail_here(self, call: Call, error: BaseException) -> None:
+        """Report a failure. If it ends the worker and is no Exception, Pykka gets it too, and stops all actors."""
+        is_exit = is_fatal(error) and not isinstance(error, Exception)
+        if ends_actor := is_exit and (not self.is_blamed(error) or self.dispatcher.must_exit(call)):
+            self.has_exited = True
+            self.dispatcher.fail(unanswered_by(self.actor))
+        self.fail(call, error)
+        if ends_actor:
+            raise error
 
 
 def _module_of(method: object) -> str:
@@ -178,12 +259,7 @@ def _is_stock(method: object) -> bool:
     return _module_of(method).startswith(_STOCK_MODULES)
 
 
-def _drops_entries(kind: type, on_receive: object) -> bool:
-    """Return whether an actor has only an inherited on_receive() that logs an entry and returns."""
-    module = _module_of(on_receive)
-    if not module.startswith("pykka."):
-        return module == "redpaxos.actors.member"
-    # A class that replaces one of Pykka's private methods may dispatch its messages in another way.
+def _has_stock_dispatch(kind: type) -> bool:
+    """Return False for a class that replaces one of Pykka's private methods for messages."""
     methods = inspect.getmembers(pykka.ThreadingActor, inspect.isfunction)
-    private = [(name, method) for name, method in methods if name.startswith("_") and not name.endswith("__")]
-    return all(getattr(kind, name, None) is method for name, method in private)
+    return all(getattr(kind, name, None) is method for name, method in methods if name.startswith("_handle_rec"))

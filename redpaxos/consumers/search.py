@@ -1,218 +1,140 @@
-"""Search for the entries that kill workers or end actors, while the other streams continue. This performs no I/O.
+"""Search for the entries that kill workers, while the other streams continue. This performs no I/O.
 
-An entry is a *suspect* if its recorded call was running when a worker was lost, or if its call has ended an actor. Its
-next call runs *alone*: it waits for the other calls, and they wait for it, each for at most ALONE_SECONDS.
+After a worker is lost, the calls for its shards are *recorded*: each is committed before it begins, until the new owner
+is past every entry that the lost one can have reached. If the new owner is lost too, the entries of its recorded calls
+become *suspects*. A suspect's call waits for the other calls, and they wait for it, each for at most ALONE_SECONDS.
 
+- N suspects first run in groups of the square root of N. Only those of a group that dies again then run alone.
 - A death counts once against each recorded call, and twice against one that was alone. An entry is a *killer* at three,
   or at two if `attempts` is 1. The first death is not recorded, so a killer costs at most four.
-- A suspect that outlasts its time alone is *slow*. After the next death, it starts later than the other suspects, and
-  apart from other slow ones. That keeps most deaths from counting against an innocent long call.
-- During an outage, every entry may end its actor. So a worker passes over such a suspect until another entry has
-  succeeded, and only an exit after that makes a killer. The other entries also get some seconds to end an actor first,
-  because a handler may ignore some entries. With nothing else to call, the worker tries the suspects in rotation.
+- A suspect that outlasts its time alone is *slow*. After the next death, it starts later than the other suspects. That
+  keeps most deaths from counting against an innocent long call.
 """
 
 import math
 from collections.abc import Collection, Iterable
 
-from msgspec.structs import replace
-
-from redpaxos.consumers.calls import Call
-from redpaxos.consumers.failures import KillerError, is_safe_to_repeat, log, place_of
-from redpaxos.consumers.job import Options
-from redpaxos.paxos.machines.kv.consumers import Record, Suspect, Suspects, shard_of
+from redpaxos.consumers.backlog import Call
+from redpaxos.consumers.job import RUNNING_COUNT, Options
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Shard, Suspect, shard_of
 from redpaxos.paxos.values import Entry
 
 ALONE_SECONDS = 5.0
-"""Longer calls no longer delay a suspect, and a longer call of a suspect no longer delays the others."""
-SUSPECT_COUNT = 200
-"""While new entries are recorded, the running calls have at most this many, because each may have to run alone."""
-
+RECORDED_COUNT = 200
+"""While calls are recorded, they have at most this many entries, because each may become a suspect."""
 _KILLER_WEIGHT = 3
-# How long a call may delay a slow suspect, or one that waits for a success.
-_APART_SECONDS = 60.0
-# A suspect that has ended an actor waits for this long, or for a second for each such end while nothing succeeds.
-_EXIT_PAUSE_SECONDS = 3.0
+_UNGROUPED_COUNT = 8  # So few suspects run alone immediately, which saves a death.
 _INNOCENT = Suspect()
 
 
 class Search:
-    """The suspects in one worker's shards. `running` is always the worker's running calls."""
+    """The lost shards and the suspects of one worker. `running` is always the worker's running calls."""
 
-    def __init__(self, name: str, options: Options, token: int) -> None:
+    def __init__(self, options: Options) -> None:
+        self.lost: set[int] = set()  # The shards whose calls are recorded.
         self.suspects: dict[int, Suspect] = {}  # By revision.
-        self._name = name
         self._options = options
-        self._token = token
-        self._alone: Call | None = None  # The call that is in its time alone.
-        self._untried: set[int] = set()  # The suspects that have yet to run alone.
-        self._known_at: dict[int, float] = {}  # When this worker has learned of each suspect.
-        self._succeeded_at = -math.inf  # The latest start of a successful call.
-        self._changes: dict[Entry, Suspect] = {}  # For the next commit. _INNOCENT removes a suspect.
-        self._unblamed_shards: set[int] = set()  # Those of a batch that has ended its actor, and is too large to blame.
-        self._is_announced = False
+        self._shards: dict[int, int] = {}  # The shard of each suspect, by revision.
+        self._left_count = 0  # How many more entries of the lost shards must be handled.
+        self._group_size = 1
+        self._slow_at = 0.0  # When the slow suspects may start.
+
+    def assign(self, kept: Collection[int], gained: dict[int, Shard], reach_count: int, now: float) -> None:
+        """Change the worker's shards. A lost owner has committed all but `reach_count` of its finished entries."""
+        self.lost.intersection_update(kept)
+        self._shards = {revision: number for revision, number in self._shards.items() if number in kept}
+        self.suspects = {revision: self.suspects[revision] for revision in self._shards}
+        for number, shard in gained.items():
+            if shard.is_lost:
+                self.lost.add(number)
+                self._left_count = reach_count + RUNNING_COUNT
+            if shard.suspects:
+                self._shards |= dict.fromkeys(shard.suspects, number)
+                self.suspects |= shard.suspects
+                self._slow_at = now + 2 * ALONE_SECONDS
+        has_groups = len(self.suspects) > _UNGROUPED_COUNT and self._options.attempts > 1
+        self._group_size = math.isqrt(len(self.suspects)) if has_groups else 1
 
     # ---- starting calls ----------------------------------------------------------------------------------------------
 
-    @property
-    def awaits_success(self) -> bool:
-        """Whether a suspect has ended an actor, and there may be an outage."""
-        return any(self._may_be_outage(revision) for revision in self._untried)
-
-    def verdict(self, entry: Entry) -> KillerError | None:
-        """Return the error with which to park an entry instead of calling it, if it is a killer."""
+    def is_killer(self, entry: Entry) -> bool:
+        """Return whether to park an entry instead of calling it."""
         suspect = self.suspects.get(entry.revision, _INNOCENT)
-        is_killer = suspect.death_count + suspect.alone_count >= min(self._options.attempts + 1, _KILLER_WEIGHT)
-        return KillerError(suspect.death_count) if is_killer else None
+        return suspect.death_count + suspect.alone_count >= min(self._options.attempts + 1, _KILLER_WEIGHT)
 
-    def must_wait(self, entry: Entry, running: Collection[Call], waiting: Iterable[Entry], now: float) -> bool:
-        """Return whether the other streams should pass this entry for now. `waiting` has those that they pass."""
-        revision = entry.revision
-        if revision not in self._untried:
-            return False
-        suspect = self.suspects[revision]
-        waited_seconds = now - self._known_at[revision]
-        recent = [call for call in running if now < call.started_at + _APART_SECONDS]
-        # Without concurrency, an entry first gets its attempts in log order, like one that fails.
-        may_be_passed = self._options.concurrency or suspect.exit_count >= self._options.attempts
-        if may_be_passed and self._may_be_outage(revision):
-            if recent or waited_seconds < min(suspect.exit_count, _EXIT_PAUSE_SECONDS):
-                return True
-            return any(0 < self._exit_count(each.revision) < suspect.exit_count for each in waiting)
-        if may_be_passed and suspect.exit_count:
-            return waited_seconds < _EXIT_PAUSE_SECONDS
-        if suspect.is_slow and self._options.concurrency > 1:
-            return waited_seconds < ALONE_SECONDS or any(self._is_slow(call.entries[0]) for call in recent)
-        return False
+    def start_time(self, entry: Entry) -> float:
+        """Return the time until which the other streams pass this entry."""
+        is_slow = self.suspects.get(entry.revision, _INNOCENT).is_slow
+        return self._slow_at if is_slow and self._options.concurrency > 1 else 0.0
 
     def may_start(self, entry: Entry, running: Collection[Call], now: float) -> bool:
-        """Return whether a call for this entry would leave each suspect its time alone."""
-        if self._alone in running:
-            return False
-        return not self._needs_time_alone(entry) or all(now >= call.started_at + ALONE_SECONDS for call in running)
+        """Return whether a call for this entry would leave each suspect its time alone, or with its group."""
+        if not self.suspects:
+            return len(running) < RECORDED_COUNT
+        recent = [call.entries[0].revision for call in running if now < call.started_at + ALONE_SECONDS]
+        if entry.revision not in self.suspects:
+            return len(running) < RECORDED_COUNT and self.suspects.keys().isdisjoint(recent)
+        fits_group = len(recent) < self._group_size and all(map(self._is_grouped, [entry.revision, *recent]))
+        return not recent or fits_group
 
-    def batch_end(self, first: Entry) -> float:
-        """Return the revision before which a batch must end, so that it has no other entry beside a suspect."""
-        if first.revision in self.suspects or self.awaits_success:
-            return first.revision + 1
-        return min((revision for revision in self.suspects if revision > first.revision), default=math.inf)
+    def batch_limits(self, first: Entry) -> tuple[int, float]:
+        """Return the largest size of a batch that begins with this entry, and the revision before which it ends."""
+        options = self._options
+        others: Iterable[int] = self.suspects
+        size = max(1, RECORDED_COUNT // (options.concurrency or 1))
+        if first.revision in self.suspects:
+            is_group = self._is_grouped(first.revision) and options.concurrency <= 1
+            size = self._group_size if is_group else 1
+            others = [revision for revision in self.suspects if not self._is_grouped(revision)]
+        return min(size, options.batch), min([each for each in others if each > first.revision], default=math.inf)
 
-    def note_start(self, call: Call) -> None:
-        """Note a call that may_start() has allowed."""
-        entry = call.entries[0]
-        if self._needs_time_alone(entry):
-            self._alone = call
-        if entry.revision in self._untried:
-            self._untried.remove(entry.revision)
-            log.info("consumer %s: a worker calls the suspect entry of %s", self._name, place_of(entry))
+    def must_record(self, call: Call) -> bool:
+        """Return whether a call must be committed before it begins."""
+        return any(each.revision in self.suspects or self._shard_of(each) in self.lost for each in call.entries)
 
     # ---- outcomes ----------------------------------------------------------------------------------------------------
 
-    def note_success(self, call: Call) -> None:
-        """Note a successful call."""
-        if call.cause is None:
-            self._succeeded_at = max(self._succeeded_at, call.started_at)
-        self.clear(call.entries[0])
+    def clear(self, revision: int) -> Suspect:
+        """Drop and return the evidence against an entry."""
+        self._shards.pop(revision, None)
+        return self.suspects.pop(revision, _INNOCENT)
 
-    def note_exit(self, call: Call) -> KillerError | None:
-        """Blame the entries of a call that has ended its actor. Return the error with which to park a killer."""
-        first = call.entries[0]
-        what = "the call for" if len(call.entries) == 1 else f"a batch of {len(call.entries)} from"
-        log.error("consumer %s: %s %s has ended its actor", self._name, what, place_of(first))
-        if len(call.entries) > SUSPECT_COUNT:  # After a loss, the next batches are smaller.
-            self._unblamed_shards.update(shard_of(entry.stream) for entry in call.entries)
-            return None
-        exit_count = self._exit_count(first.revision)
-        is_killer = exit_count > 0 and not self._may_be_outage(first.revision)
+    def note_outcome(self, call: Call, *, is_success: bool) -> None:
+        """Note that the worker has survived a recorded call."""
         for entry in call.entries:
-            suspect = self.suspects.get(entry.revision, _INNOCENT)
-            self._changes[entry] = replace(suspect, exit_count=suspect.exit_count + 1)
-        return KillerError(exit_count + 1) if is_killer else None
-
-    def clear(self, entry: Entry) -> None:
-        """Drop the evidence against an entry that is handled or parked."""
-        if entry.revision in self.suspects:
-            self._changes[entry] = _INNOCENT
+            self.clear(entry.revision)
+            if is_success and self._shard_of(entry) in self.lost:
+                self._left_count -= 1
+        if self._left_count <= 0:
+            self.lost.clear()
 
     # ---- committing --------------------------------------------------------------------------------------------------
 
-    def evidence(self, recorded: Iterable[Call], running: Collection[Call], now: float) -> Suspects:
-        """Return what will stand against the entries of these calls if the worker is lost.
-
-        This ends a time alone that is over, so no call may start until the result is committed.
-        """
-        if self._alone is not None and now >= self._alone.started_at + ALONE_SECONDS:
-            self._alone = None
-        evidence: Suspects = {}
-        for call in recorded:
-            is_only_call = self._options.concurrency <= 1 or (call is self._alone and len(running) == 1)
-            is_alone = is_only_call and len(call.entries) == 1
-            for entry in call.entries:
+    def evidence(self, running: Collection[Call], now: float) -> dict[int, dict[int, Suspect]]:
+        """Return what will stand against the recorded calls if the worker is lost, by shard and revision."""
+        evidence: dict[int, dict[int, Suspect]] = {}
+        for call in running:
+            is_alone = len(running) == 1 and len(call.entries) == 1
+            is_slow = now >= call.started_at + ALONE_SECONDS
+            for entry in call.entries if call.is_recorded else ():
                 old = self.suspects.get(entry.revision, _INNOCENT)
-                is_slow = old.death_count > 0 and call is not self._alone
-                new = Suspect(old.death_count + 1, old.alone_count + is_alone, is_slow, old.exit_count)
-                evidence.setdefault(shard_of(entry.stream), {})[entry.revision] = new
+                new = Suspect(old.death_count + 1, old.alone_count + is_alone, is_slow and old is not _INNOCENT)
+                evidence.setdefault(self._shard_of(entry), {})[entry.revision] = new
         return evidence
 
-    def store(self, record: Record) -> None:
-        """Put the changes into a record with exact positions, and remove the suspects that it has passed."""
-        for number in self._unblamed_shards:
-            if record.shards[number].owner == self._token:
-                record.shards[number].lost_owner = self._token
-        for entry, suspect in self._changes.items():
-            number = shard_of(entry.stream)
-            if record.shards[number].owner == self._token:
-                record.suspects[number] = record.suspects.get(number, {}) | {entry.revision: suspect}
-        if not (own := [number for number in record.suspects if record.shards[number].owner == self._token]):
-            return
-        positions = [shard.position for shard in record.shards]
-        retried = set()
-        for stream, each in record.stragglers.items():
-            if not each.error:
-                positions[shard_of(stream)] = min(positions[shard_of(stream)], each.position)
-            elif self._options.retry_seconds and is_safe_to_repeat(each.error):
-                retried.add(each.position)
-        for number in own:
-            record.suspects[number] = {
-                revision: suspect
-                for revision, suspect in record.suspects[number].items()
-                if suspect != _INNOCENT and (revision >= positions[number] or revision in retried)
-            }
-            if not record.suspects[number]:
-                del record.suspects[number]
+    def suspects_in(self, number: int) -> dict[int, Suspect]:
+        """Return the suspects of a shard."""
+        return {revision: self.suspects[revision] for revision, each in self._shards.items() if each == number}
 
-    def adopt(self, record: Record, running: Collection[Call], now: float) -> None:
-        """Continue from a successful commit."""
-        own = [each for number, each in record.suspects.items() if record.shards[number].owner == self._token]
-        suspects = {revision: suspect for each in own for revision, suspect in each.items()}
-        new = suspects.keys() - self._known_at.keys() - {entry.revision for entry in self._changes}
-        self._untried = (self._untried & suspects.keys()) | new
-        self._known_at = {revision: self._known_at.get(revision, now) for revision in suspects}
-        self._changes = {}
-        self.suspects = suspects
-        if self._alone not in running:
-            self._alone = None
-        self._announce()
+    def clear_below(self, number: int, position: int) -> None:
+        """Drop the suspects that a shard has passed without a call, such as erased and skipped entries."""
+        for revision in self.suspects_in(number):
+            if revision < position:
+                self.clear(revision)
 
-    def _announce(self) -> None:
-        if self._untried and not self._is_announced:
-            self._is_announced = True
-            line = "consumer %s: a worker starts a search for an entry that kills its workers, with suspects: %d; %s"
-            effect = f"each runs alone for up to {ALONE_SECONDS:g} s"
-            log.warning(line, self._name, len(self._untried), effect)
-        elif self._is_announced and not self._untried and self._alone is None:
-            self._is_announced = False
-            log.warning("consumer %s: a worker has ended its search for an entry that kills its workers", self._name)
+    def _is_grouped(self, revision: int) -> bool:
+        suspect = self.suspects.get(revision, _INNOCENT)
+        return suspect.death_count + suspect.alone_count == 1
 
-    def _needs_time_alone(self, entry: Entry) -> bool:
-        # During an outage, each further call would become a suspect too.
-        return (entry.revision in self._untried and not self._is_slow(entry)) or self.awaits_success
-
-    def _is_slow(self, entry: Entry) -> bool:
-        return self.suspects.get(entry.revision, _INNOCENT).is_slow
-
-    def _exit_count(self, revision: int) -> int:
-        return self.suspects.get(revision, _INNOCENT).exit_count
-
-    def _may_be_outage(self, revision: int) -> bool:
-        return self._exit_count(revision) > 0 and self._succeeded_at < self._known_at[revision]
+    def _shard_of(self, entry: Entry) -> int:
+        return entry.revision % SHARD_COUNT if self._options.is_unordered else shard_of(entry.stream)

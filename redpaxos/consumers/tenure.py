@@ -1,456 +1,310 @@
-"""A worker's time with one claim: decide when to call the handler, to fetch and to commit.
+"""A worker's time with one claim: commit its schedule, and follow the record.
 
-Everything that a worker knows is valid only while its claim lasts. After losing the claim, it discards this object.
+A commit writes the keys of streams first, and the shards afterwards. Each key is true by itself, and is deleted only
+once its stream has caught up. So a worker that ends between any two writes leaves positions that are at most too low.
 """
 
 import math
-from collections.abc import Iterator
 from time import monotonic
 
-from redpaxos.consumers.abandoned import AbandonedCalls, NoFreeCallError
-from redpaxos.consumers.backlogs import COMMIT_COUNT, Backlogs
-from redpaxos.consumers.calls import Call
-from redpaxos.consumers.commits import ClaimEndedError, Commits, copy_of
+from msgspec.structs import replace
+
+from redpaxos.consumers import shares
+from redpaxos.consumers.backlog import Call
+from redpaxos.consumers.dispatcher import Dispatcher
+from redpaxos.consumers.edits import edit_streams, resumed
 from redpaxos.consumers.failures import log
-from redpaxos.consumers.feeds import Feeds
+from redpaxos.consumers.feed import Feed
 from redpaxos.consumers.job import Job
-from redpaxos.consumers.losses import Losses
-from redpaxos.consumers.parked_retries import ParkedRetries
-from redpaxos.consumers.parking import Parking
-from redpaxos.consumers.redaction import is_erased
-from redpaxos.consumers.scheduler import Scheduler
-from redpaxos.consumers.search import Search
-from redpaxos.consumers.shares import (
-    Share,
-    equal_part,
-    mark_leaving,
-    position_of,
-    prune_retried,
-    rebalance,
-    share_of,
-    waits_at,
-)
-from redpaxos.consumers.streaks import Streak
-from redpaxos.consumers.waiting import alarm, cancel, wait_for_any, woken_by
-from redpaxos.errors import TrimmedError
-from redpaxos.iteration import never_ends_silently
+from redpaxos.consumers.keys import TooLargeError
+from redpaxos.consumers.mirror import Mirror
+from redpaxos.errors import OutcomeUnknownError, RejectedError
+from redpaxos.locks.claims import await_change
 from redpaxos.locks.holding import Holding
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Progress, Record, Shard, StoredConsumer, Suspects
-from redpaxos.paxos.machines.kv.messages import encode
-from redpaxos.paxos.values import Entry
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, SHARED, Marks, Record, Shard, Straggler
+from redpaxos.paxos.machines.kv.quota import NO_ROOM
+from redpaxos.paxos.machines.kv.stored_consumers import StoredConsumer
+from redpaxos.rpc.futures import Bell, Reply
 
 _COMMIT_SECONDS = 1.0
-_STRAGGLER_OVERHEAD_BYTES = 16
-# A stopping worker commits without the calls that take longer than this, because its process may not wait for them.
-_STOP_SECONDS = 0.2
-# Only the record can commit the entries that have passed a backlog. It is written once their calls are this old, and
-# such writes stay below this rate.
-_LONG_CALL_SECONDS = 1.0
-_RECORD_BYTES_PER_SECOND = 16 * 1024
+_KEY_COUNT = 250_000  # The most keys of one consumer, so that it leaves room for the others' hidden records.
+_STRAGGLER_BYTES = 128 * 1024  # For the stragglers without keys, in all shards together.
+
+
+class ClaimEndedError(Exception):
+    """The worker's claim has ended, so others may have taken over."""
 
 
 class Tenure:
-    """One claim's work. An exception may interrupt any method, and leave() is still correct afterwards."""
+    """One claim's work. Only the worker's own thread uses it. After an exception, serve() may be called again."""
 
-    def __init__(self, job: Job, claim: Holding, abandoned: AbandonedCalls, streak: Streak) -> None:
+    def __init__(self, job: Job, claim: Holding, dispatcher: Dispatcher, bell: Bell, end_revision: float) -> None:
+        """The run is done when the whole consumer reaches `end_revision`."""
         self._job = job
         self._claim = claim
-        self._abandoned = abandoned
-        self._thread = job.keys.thread
-        self._commits = Commits(job, claim)
-        self._backlogs = Backlogs(keeps_log_order=not job.options.concurrency)
-        self._parked_retries = ParkedRetries(job, streak)
-        self._parking = Parking(job, claim.token, self._backlogs, streak)
-        self._losses = Losses(job.options, claim.token)
-        self._search = Search(job.keys.name, job.options, claim.token)
-        self.scheduler = Scheduler(
-            job,
-            self._backlogs,
-            self._parked_retries,
-            self._losses,
-            abandoned,
-            search=self._search,
-            parking=self._parking,
-            streak=streak,
-        )
-        unowned = Record(job.options.prefix, [Shard(1)] * SHARD_COUNT)
-        self._feeds = Feeds(job, unowned, share_of(unowned, claim.token), {})
+        self._dispatcher = dispatcher
+        self._schedule = dispatcher.schedule
+        self._bell = bell
+        self._end_revision = end_revision
+        self._mirror = Mirror(job, claim, dispatcher.failure_log)
+        self._feed = Feed(job, claim, dispatcher)
+        self._stored: StoredConsumer | None = None  # As of the last commit; None if it must be read again.
+        self._changed: Reply[None] = Reply()  # Done once others may have written.
+        self._is_unsure = False  # Whether a write had an unknown outcome, and might still be executed.
+        self._straggler_bytes = _STRAGGLER_BYTES
+        self._committed_position = 0  # That of the fresh entries.
+        self._awaited_count = math.inf  # The running calls at the last commit, if the worker was stopping by then.
+        self._drained_at = -math.inf  # When the calls were last paused, so that surplus shards become idle.
+        self._is_searching = False
+        dispatcher.sure_until = claim.sure_until
 
-        self._wanted_count = 0  # The worker has more shards than this only while running calls hold them.
-        self._committed_position = 0
-        self._record_written_at = -math.inf
-        self._commit_due = alarm(self._thread, _COMMIT_SECONDS)
-
-    # ---- calling -----------------------------------------------------------------------------------------------------
-
-    def prepare(self) -> bool:
-        """Wait until a call may start. Return False if the job is done or has failed.
-
-        Raises ClaimEndedError or NoFreeCallError.
-        """
+    def serve(self) -> None:
+        """Commit until the worker has stopped, and has released its shards. Raises ClaimEndedError."""
         while True:
-            self.scheduler.collect()
-            if self._job.failed.done():
-                return False
-            entry = self.scheduler.peek()
-            stored = self._commits.stored
-            if monotonic() >= self._claim.sure_until():
-                self._confirm_claim()
-            elif self.scheduler.last_failures:
-                revision = self.scheduler.last_failures[0].entries[0].revision
-                self.scheduler.route_dead_letter(is_erased=is_erased(self._job.new_reader(), revision))
-            elif stored is None or self._needs_commit(entry):
-                self._commit(is_leaving=False)
-            elif self.scheduler.recording.unsent:
-                return True
-            elif self._awaits_others() and self._is_done(stored.record):
-                return False
-            elif self._abandoned.running and self._must_give_way(stored):
-                raise NoFreeCallError
-            elif self._parked_retries.is_due:
-                self._parked_retries.begin_round(stored.record, self._feeds.share)
-                self.scheduler.needs_commit = True  # A commit ends the round if it is empty.
-            elif self._parked_retries.needs_entry:
-                self._read_parked_retry()
-            elif self._feeds.need_pages or entry is None or self._can_fill_batch() or self._page_goes_first(entry):
-                self._fetch_or_wait()
-            else:
-                return True
-
-    def calls(self) -> Iterator[Call]:
-        """Yield the calls that may start, until prepare() is needed again."""
-        scheduler = self.scheduler
-        ended = scheduler.ended
-        uncommitted = self._backlogs.uncommitted
-        last_failures = scheduler.last_failures
-        feeds = self._feeds
-        fresh = feeds.main.entries
-        stopped = self._job.stopped.outcomes
-        changed = self._commits.changed.outcomes
-        due = self._commit_due.outcomes
-        prepares_each = bool(self._job.options.batch)  # A batch may need a page.
-        has_late_feed = feeds.late is not None
-        is_guarded = scheduler.is_guarded
-        unsent = scheduler.recording.unsent
-        committed_count = len(unsent)
-        sure_until = self._claim.sure_until()
-        while not stopped:
-            now = monotonic()
-            if now >= sure_until:
-                return
-            if committed_count:
-                committed_count -= 1
-                call = unsent.popleft()
-                call.started_at = now
-            else:
-                entry = scheduler.peek()
-                if entry is None or (not fresh and self._page_goes_first(entry)):
-                    return
-                call = scheduler.start(entry, now)
-                if is_guarded and scheduler.defer(call):
+            try:
+                if not self._commit():
                     continue
-            yield call
-            while ended:
-                scheduler.apply_outcome()
-            if scheduler.needs_commit or prepares_each or changed or due or len(uncommitted) >= COMMIT_COUNT:
+            except OutcomeUnknownError:
+                self._is_unsure = True
+                raise
+            if not self._awaited_count and not self._dispatcher.late_successes:
                 return
-            if call.is_parked_retry or last_failures or (has_late_feed and feeds.need_pages):  # Something must be read.
-                return
-
-    def finish_calls(self) -> None:
-        """Await the running calls. Meanwhile, commit the finished ones, and release the idle shards."""
-        committed_count = 0  # How many calls were running at the last commit.
-        while True:
-            self.scheduler.drain(until=monotonic() + _STOP_SECONDS)
-            if not (count := len(self.scheduler.running)):
-                return
-            if count == committed_count:
-                continue
-            # The end of a call interrupts this commit. Otherwise an outage would delay the stop by a second timeout.
-            commit = self._interruptible_commit()
-            with woken_by(commit.stop, self.scheduler.ended.arrival):
-                if next(commit, False):
-                    committed_count = count
-
-    def leave(self) -> None:
-        """Await the running calls, commit, and release all shards. Raises ClaimEndedError."""
-        self.scheduler.drain()
-        stored = self._commits.stored
-        owns_nothing = stored is not None and not share_of(stored.record, self._claim.token).shards
-        if owns_nothing and not self._abandoned.successes:
-            return
-        while not self._commit(is_leaving=True):
-            pass
+            self._dispatcher.wait_until(self._needs_commit, self._bell, _COMMIT_SECONDS)
 
     def close(self) -> None:
-        """End all work in the background, without waiting."""
-        cancel(self._thread, self._commits.changed)
-        cancel(self._thread, self._parked_retries.alarm)
-        self._feeds.close()
+        """Forget the shards, and end all work in the background without waiting."""
+        self._cancel_watch()
+        self._dispatcher.drop_shards()
+        self._feed.close()
 
-    def _position(self) -> int:
-        """Return the revision below which the share is handled, except for parked streams."""
-        return min([self._feeds.position, *self._backlogs.positions().values()])
-
-    def _has_reached_end(self) -> bool:
-        end = self._job.end_revision
-        return self._feeds.position >= end and self._position() >= end
-
-    def _awaits_others(self) -> bool:
-        """Return whether the run is to end as soon as the other workers have reached its end too."""
-        return self._job.end_revision < math.inf and (not self._feeds.share.shards or self._has_reached_end())
-
-    def _is_done(self, record: Record) -> bool:
-        return record.position >= self._job.end_revision and not self._parked_retries.is_busy
-
-    def _must_give_way(self, stored: StoredConsumer) -> bool:
-        """Return whether this worker can make no call, and another can safely take its shards."""
-        # The next owner would repeat an abandoned entry that could not be parked, while its call still runs.
-        return self._abandoned.fill_limit and len(stored.workers) > 1 and not self._unparked_abandoned(stored.record)
-
-    def _confirm_claim(self) -> None:
-        if not self._claim.holds(self._job.request_seconds):
-            raise ClaimEndedError
-
-    def _has_unfinished(self) -> bool:
-        has_parked_retries = self._parked_retries.waiting or self._parked_retries.running
-        return bool(self._backlogs.open or self.scheduler.running or has_parked_retries or self._feeds.late)
-
-    def _can_fill_batch(self) -> bool:
-        return not self._has_unfinished() and self._feeds.main.can_fill(self._job.options.batch)
-
-    def _lacks_entries(self) -> bool:
-        feed = self._feeds.main
-        return bool(feed.share.shards) and not feed.entries and feed.position < self._backlogs.barrier()
-
-    def _page_goes_first(self, entry: Entry) -> bool:
-        """Return whether this entry is a retry that must wait, because a page may bring new entries."""
-        if not self.scheduler.is_retry(entry) or not self._lacks_entries():
-            return False
-        feed = self._feeds.main
-        if feed.arrival is None or feed.arrival.done():
+    def _needs_commit(self) -> bool:
+        dispatcher, schedule = self._dispatcher, self._schedule
+        if dispatcher.needs_commit or self._changed.outcomes or schedule.is_far_ahead:
             return True
-        return not feed.has_caught_up and self.scheduler.turns.retry_time > 0
+        if dispatcher.halted.outcomes:
+            return len(schedule.running) < self._awaited_count
+        if schedule.running:
+            return False
+        position = schedule.fresh.position
+        has_progress = schedule.uncommitted_count or schedule.changed or position != self._committed_position
+        return dispatcher.is_paused or (position >= self._end_revision and bool(has_progress))
 
-    def _read_parked_retry(self) -> None:
-        began = monotonic()
-        self._parked_retries.read_entry()
-        now = monotonic()
-        self.scheduler.turns.charge(now - began, now)
-        if not self._parked_retries.is_busy:
-            self.scheduler.needs_commit = True
+    # ---- reading -----------------------------------------------------------------------------------------------------
 
-    def _fetch_or_wait(self) -> None:
-        feeds = self._feeds
-        feed = feeds.main
-        events = [self._commits.changed, self._parked_retries.alarm, self.scheduler.ended.arrival]
-        if self._may_have_progress():
-            events.append(self._commit_due)
-        needs_page = self._lacks_entries() or self._can_fill_batch()
-        try:
-            if feeds.need_pages:
-                self.scheduler.needs_commit |= feeds.read_pages()
-            elif feed.arrival is not None and feed.arrival.done():
-                feed.take_arrival()
-            elif not needs_page or feed.arrival is not None:
-                arrivals = [each.arrival for each in feeds if each.arrival is not None]
-                turn_time = self.scheduler.turns.retry_time or math.inf
-                wait_for_any(*events, *arrivals, until=min(self.scheduler.wake_time, turn_time))
-            elif self._has_unfinished():
-                feed.fetch_in_background()
-            else:
-                feed.fetch(*events)
-        except TrimmedError:
-            self._confirm_claim()  # Retention does not wait for a lost worker.
-            raise
-        room_bytes = self._job.backlog_bytes * len(feeds.share.shards)
-        name_bytes = max(each.longest_name_bytes for each in feeds)
-        self._backlogs.capacity = room_bytes // (name_bytes + _STRAGGLER_OVERHEAD_BYTES)
+    def _read(self) -> StoredConsumer:
+        """Return the consumer for a commit to change. Until that commit succeeds, no copy is kept."""
+        job, fresh = self._job, self._schedule.fresh
+        stored, self._stored = self._stored, None
+        if self._is_unsure:
+            job.keys.void_writes(self._claim, job.request_seconds)
+            self._mirror.edit_count = -1
+            self._is_unsure = False
+        if monotonic() >= self._claim.sure_until() and not self._claim.holds(job.request_seconds):
+            raise ClaimEndedError
+        awaits_others = self._end_revision < math.inf and (not fresh.shards or fresh.position >= self._end_revision)
+        if stored is not None and not self._changed.done() and not awaits_others:
+            return stored
+        stored, revision = job.read(job.request_seconds)
+        if self._claim.token not in stored.workers:
+            raise ClaimEndedError
+        self._cancel_watch()
+        self._changed = Reply()
+        self._changed.wakers[self._bell.ring] = None
+        watched = job.keys.root + ("/" if awaits_others else SHARED)
+        job.keys.thread.start(self._changed, await_change, job.keys.thread.engine, watched, revision, math.inf)
+        return stored
+
+    def _cancel_watch(self) -> None:
+        thread = self._job.keys.thread
+        thread.post(thread.engine.loop.cancel, self._changed)
+
+    def _adopt(self, stored: StoredConsumer) -> None:
+        """Follow the edits, and the changes of the worker's shards. A write with an unknown outcome may have made some."""
+        schedule, token = self._schedule, self._claim.token
+        own = shares.shards_of(stored.record, token)
+        kept = own & schedule.fresh.shards
+        edited = self._mirror.read_edited(stored, kept)
+        gained = list(self._job.keys.stream_keys(own - kept, self._job.request_seconds))
+        edits = self._mirror.update(stored, own, [*edited, *gained])
+        marks = [each for other, each in stored.record.marks.items() if other in stored.workers and other != token]
+        with self._dispatcher.lock:
+            now = monotonic()
+            schedule.set_hung(self._dispatcher.hung_revisions().union(*(each.hung for each in marks)))
+            for name, old, new in edits:
+                if schedule.shard_of(name) in kept:
+                    schedule.adopt_edit(name, old, new, now)
+            if own != schedule.fresh.shards:
+                shares.adopt(schedule, stored.record, token, {each.name: each.straggler for each in gained}, now)
+                self._feed.restart()
 
     # ---- committing --------------------------------------------------------------------------------------------------
 
-    def _may_have_progress(self) -> bool:
-        return self._feeds.position > self._committed_position or self._has_unfinished()
-
-    def _needs_commit(self, entry: Entry | None) -> bool:
-        has_surplus = len(self._feeds.share.shards) > self._wanted_count
-        return (
-            self._commits.changed.done()
-            or self.scheduler.needs_commit
-            or self._must_park()
-            or len(self._backlogs.uncommitted) >= COMMIT_COUNT
-            or (self._commit_due.done() and self._may_have_progress())
-            or (self._committed_position < self._job.end_revision and self._has_reached_end())
-            or (has_surplus and len(self.scheduler.busy_shards()) <= self._wanted_count)
-            or (entry is None and self.scheduler.recording.is_stale(self.scheduler.running))
-        )
-
-    def _must_park(self) -> bool:
-        """Return whether the held streams are due, or are all that the worker has left to do."""
-        held = self._parking.held
-        end = self._job.end_revision
-        if self._parking.is_due:
-            return True
-        has_no_more = self._feeds.position >= end or (self._feeds.has_caught_up and self._parking.is_burst_over)
-        if not held or not has_no_more:
+    def _commit(self) -> bool:
+        """Store the schedule, and bring the shards up to date. Return False if another write came first."""
+        dispatcher, schedule, token = self._dispatcher, self._schedule, self._claim.token
+        stored = self._read()
+        self._adopt(stored)
+        record = self._at_start(stored.record)
+        with dispatcher.lock:
+            dispatcher.needs_commit = False
+            is_stopping = dispatcher.put_back_if_halted()
+            room_bytes = self._straggler_bytes * len(schedule.fresh.shards) // SHARD_COUNT
+            own = shares.own_shards(schedule, record, room_bytes, monotonic())
+            record = replace(record, shards=[own.get(number, shard) for number, shard in enumerate(record.shards)])
+            record = shares.with_marks(record, token, self._marks(stored, is_stopping=is_stopping), stored.workers)
+            record = shares.rebalanced(record, token, stored.workers, shares.busy_shards(schedule))
+            if not own.keys() <= shares.shards_of(record, token):
+                dispatcher.pause()  # No call may start for a shard that is being released.
+            schedule.changed.update(self._mirror.unsaved)
+            changes = shares.take_changes(schedule)
+            handled_count, running_count = schedule.uncommitted_count, len(schedule.running)
+            position, has_tried = schedule.fresh.position, not schedule.untried
+            recorded, successes = dispatcher.unrecorded.copy(), dispatcher.late_successes.copy()
+        written = None
+        try:
+            written = self._write(stored, record, changes)
+        finally:
+            if written is None:
+                with dispatcher.lock:
+                    schedule.changed.update(changes)
+        if written is None:
             return False
-        return all(stream in held or first.revision >= end for stream, first in self._backlogs.open.items())
-
-    def _commit(self, *, is_leaving: bool) -> bool:
-        """Store the positions, and bring the share up to date. Return False if another write came first.
-
-        The changes to the record depend on their order in three ways. The positions come first, because all later steps
-        compare with them, and because a progress key could store them alone. Outcomes, parking and evidence come before
-        the shards move, because only a shard's owner may change it. The leaving marks come before that too, because
-        they decide each worker's part, and whether a takeover blames an entry.
-        """
-        token = self._claim.token
-        feeds = self._feeds
-        scheduler = self.scheduler
-        stored = self._commits.begin(watches_progress=self._awaits_others())
-        recorded = scheduler.recording.evidence(scheduler.running, monotonic())
-        record = copy_of(stored.record)
-        own_positions = feeds.advance(record, token, self._backlogs.positions(), recorded)
-        advanced = encode(record)
-
-        self._parked_retries.store_outcomes(record)
-        self._parking.update_errors(record, self._parked_retries.errors)
-        has_resumed = self._abandoned.resume_streams(record, self._unparked_abandoned(record))
-        parked = self._park(record, is_leaving=is_leaving)
-        self._losses.clear_passed(
-            record, has_caught_up=feeds.has_caught_up, has_parked_retries=self._parked_retries.is_busy
-        )
-        self._search.store(record)
-        self._seek_start(record)
-
-        mark_leaving(record, token, stored.workers, is_leaving=is_leaving and bool(scheduler.running))
-        tokens = [] if is_leaving or self._is_done(record) else list(stored.workers)
-        if len(feeds.share.shards) > equal_part(record, token, tokens):
-            scheduler.withdraw_queued()
-        self._wanted_count = rebalance(record, token, tokens, scheduler.busy_shards())
-        self._parking.mark(record, stored.workers)
-        share = share_of(record, token, self._parked_retries.running)
-
-        # The progress of new feeds can be lower than that of the old ones, so the record must absorb the old progress.
-        has_other_streams = has_resumed or not share.selects_as(feeds.share)
-        needs_new_feeds = self._commits.is_unsure or has_other_streams or feeds.can_merge(record)
-        has_fewer_stragglers = not own_positions and share != feeds.share
-        is_ahead = self._is_far_ahead() or self._has_passed_backlog(len(advanced), is_leaving=is_leaving)
-        if needs_new_feeds or has_fewer_stragglers or encode(record) != advanced or is_ahead:
-            prune_retried(record)
-            if not self._commits.write_record(stored._replace(record=record)):
-                return False
-            self._backlogs.uncommitted.clear()
-            self._record_written_at = monotonic()
-            self._log_takeovers(stored.record, record)
-            if needs_new_feeds:
-                self._renew_feeds(record, share)
-            else:
-                feeds.share = share
-        elif not self._write_progress(stored, recorded):
-            return False
-        self._parking.adopt(record, parked)
-        self._adopt(record, has_new_shards=not share.shards <= feeds.share.shards)
+        with dispatcher.lock:
+            schedule.uncommitted_count -= handled_count
+        self._committed_position = position
+        self._log_takeovers(stored.record, written.record)
+        self._adopt(written)
+        self._stored = written
+        has_gained = not schedule.fresh.shards <= own.keys()
+        if self._end_revision < math.inf and has_tried and not has_gained:
+            if written.record.position >= self._end_revision:
+                dispatcher.halted.finish()
+        self._continue(written, recorded, needs_commit=has_gained)
+        self._store_successes(successes)
+        if is_stopping and not successes:
+            self._awaited_count = running_count
         return True
 
-    @never_ends_silently
-    def _interruptible_commit(self) -> Iterator[bool]:
-        yield self._commit(is_leaving=True)
-
-    def _write_progress(self, stored: StoredConsumer, recorded: Suspects) -> bool:
-        # This replaces the last progress, so it must name even the stragglers that have caught up since the record.
-        share = self._feeds.share
-        progress = Progress(self._claim.token, self._position(), share.shards, share.resumed, {}, recorded)
-        if not self._commits.write_progress(stored, progress):
-            return False
-        self._backlogs.uncommitted = self._beyond_position()
-        return True
-
-    def _beyond_position(self) -> dict[int, float]:
-        """Return the uncommitted revisions that a progress key cannot cover, because they have passed a backlog."""
-        position = self._position()
-        return {revision: time for revision, time in self._backlogs.uncommitted.items() if revision >= position}
-
-    def _is_far_ahead(self) -> bool:
-        """Return whether a commit must make room for more calls, and a progress key would make too little."""
-        return len(self._backlogs.uncommitted) >= COMMIT_COUNT and len(self._beyond_position()) >= COMMIT_COUNT // 2
-
-    def _has_passed_backlog(self, record_bytes: int, *, is_leaving: bool) -> bool:
-        """Return whether to commit the entries that a progress key cannot cover until a backlog has drained."""
-        starts = self._beyond_position().values()
-        if is_leaving:
-            return bool(starts and self.scheduler.running)
-        now = monotonic()
-        pause_seconds = max(_LONG_CALL_SECONDS, record_bytes / _RECORD_BYTES_PER_SECOND)
-        is_old = min(starts, default=math.inf) <= now - _LONG_CALL_SECONDS
-        return is_old and now >= self._record_written_at + pause_seconds
-
-    def _unparked_abandoned(self, record: Record) -> list[Entry]:
-        """Return the abandoned entries at which this worker's backlogs wait."""
-        entries = [each.entry for each in self.scheduler.exhausted() if each.is_final]
-        return [entry for entry in entries if waits_at(record, self._claim.token, entry)]
-
-    def _park(self, record: Record, *, is_leaving: bool) -> list[Entry]:
-        """Park the streams whose entries have had all their attempts, and return those entries."""
-        parking = self._parking
-        exhausted = self.scheduler.exhausted()
-        if is_leaving:  # The shutdown itself may have caused a last failure.
-            earlier = parking.held if parking.is_crowded else ()
-            exhausted = [each for each in exhausted if each.is_final or each.entry.stream in earlier]
-        elif not self._must_park() and not self._is_far_ahead():
-            exhausted = [each for each in exhausted if each.entry.stream not in parking.held]
-        parked = parking.park(record, exhausted)
-        for entry in parked:
-            self._search.clear(entry)
-        return parked
-
-    def _log_takeovers(self, before: Record, after: Record) -> None:
-        token = self._claim.token
-        owners = {old.owner for old, new in zip(before.shards, after.shards, strict=True) if new.owner == token}
-        for owner in sorted(owners - {0, token}):
-            fate = "was ended while it stopped" if owner in before.leaving else "has died, or was silent for its ttl"
-            line = "consumer %s: a worker takes over from the lost worker %d, which %s; some entries may repeat"
-            log.warning(line, self._job.keys.name, owner, fate)
-
-    def _seek_start(self, record: Record) -> None:
-        """Move a new consumer to the start of the log.
+    def _at_start(self, record: Record) -> Record:
+        """Move a new consumer to the start of the log, and end a seek that its client has not finished.
 
         Retention may have proposed a trim just before it saw the record. That trim precedes this worker's claim in the
         log, so the start cannot move again.
         """
         if record.seeks_start:
             first = self._job.log_reader.first_revision(node="", needs_quorum=True, timeout=self._job.request_seconds)
-            record.shards = [Shard(first) for _ in record.shards]
-            record.seeks_start = False
+            record = replace(record, shards=[Shard(first)] * SHARD_COUNT)
+        return replace(record, seeks_start=False, hold=0)
 
-    def _renew_feeds(self, record: Record, share: Share) -> None:
-        """Read a new share. The backlogs that agree with the record stay, and their entries are not read again."""
-        old = self._feeds
-        kept = {
-            stream: old.end_of(stream)
-            for stream, position in self._backlogs.positions().items()
-            if share.selects(stream) and position_of(record, stream) == position
-        }
-        old.close()
-        # The feeds are replaced first. Without their backlogs, the old ones would count the other streams as handled.
-        feeds = Feeds(self._job, record, share, kept)
-        self._feeds = feeds
-        late = None if feeds.late is None else (feeds.late.entries, feeds.is_late)
-        self._backlogs.read_from(feeds.main.entries, late)
-        self.scheduler.keep(kept)
+    def _marks(self, stored: StoredConsumer, *, is_stopping: bool) -> Marks:
+        dispatcher, schedule = self._dispatcher, self._schedule
+        gives_way = 0 < self._job.options.max_calls <= len(schedule.abandoned) and len(stored.workers) > 1
+        is_leaving = gives_way or is_stopping
+        slow = [
+            (call.entries[0].stream, call.entries[0].revision, schedule.epoch + call.started_at)
+            for call in dispatcher.slow_calls
+        ]
+        return Marks(is_leaving, schedule.is_blocked, tuple(sorted(dispatcher.hung_revisions())), tuple(slow))
 
-    def _adopt(self, record: Record, *, has_new_shards: bool) -> None:
-        """Continue from a successful commit."""
-        share = self._feeds.share
-        now = monotonic()
-        self._losses.adopt(record)
-        self._search.adopt(record, self.scheduler.running, now)
-        self._abandoned.adopt(record)
-        self._parked_retries.adopt(record, share, has_new_shards=has_new_shards)
-        # Surplus shards become idle if no call starts, unless one long batch keeps too many of them busy.
-        has_surplus = len(share.shards) > self._wanted_count
-        is_held_up = has_surplus and 0 < self._wanted_count < self.scheduler.widest_call(now - _LONG_CALL_SECONDS)
-        self.scheduler.adopt(may_start=not has_surplus or is_held_up)
-        self._committed_position = self._position()
-        if self._commit_due.done():
-            self._commit_due = alarm(self._thread, _COMMIT_SECONDS)
+    def _write(
+        self, stored: StoredConsumer, record: Record, changes: dict[str, Straggler | None]
+    ) -> StoredConsumer | None:
+        """Write the keys, and then the shards. Return the consumer afterwards, or None if the commit must be repeated."""
+        own = self._schedule.fresh.shards
+        if (unsaved := self._mirror.write(stored, changes)) is None:
+            return None
+        shards = record.shards.copy()
+        for number in own:
+            if shards[number].summary != (summary := self._mirror.summary_of(number)):
+                shards[number] = replace(shards[number], summary=summary)
+        others = {name: each for name, each in record.unsaved.items() if record.shard_of(name) not in own}
+        record = replace(record, shards=shards, unsaved=others | unsaved)
+        try:
+            revision = self._write_shards(stored, record)
+        except TooLargeError:
+            if not self._straggler_bytes:
+                raise
+            self._straggler_bytes //= 8
+            return None
+        if not revision:
+            return None
+        self._mirror.unsaved = unsaved
+        return stored._replace(record=record, revision=revision)
+
+    def _write_shards(self, stored: StoredConsumer, record: Record) -> int:
+        """Return the revision of the record's key afterwards, or 0 if another write came first.
+
+        Writing the record wakes every worker and makes their own such writes fail, so a progress key is preferred.
+        """
+        keys, claim, timeout = self._job.keys, self._claim, self._job.request_seconds
+        if record == stored.record:
+            return stored.revision
+        own = shares.shards_of(record, claim.token)
+        has_same_shards = own == self._schedule.fresh.shards
+        if has_same_shards and replace(record, shards=[]) == replace(stored.record, shards=[]):
+            try:
+                is_written = keys.write_progress(stored, {each: record.shards[each] for each in own}, claim, timeout)
+            except RejectedError as error:
+                if NO_ROOM not in str(error):  # At the limit of hidden records, only existing keys can be written.
+                    raise
+            else:
+                return stored.revision if is_written else 0
+        return keys.write_record(stored, record, claim, timeout)
+
+    def _continue(self, stored: StoredConsumer, recorded: list[Call], *, needs_commit: bool) -> None:
+        """Let calls start after a successful commit."""
+        schedule, now = self._schedule, monotonic()
+        key_count = sum(shard.summary.count for shard in stored.record.shards if shard.summary is not None)
+        lacks_room = bool(self._mirror.unsaved) and not needs_commit  # New shards have yet to try.
+        is_blocked = lacks_room or key_count >= _KEY_COUNT
+        if is_blocked and not schedule.is_blocked:
+            self._dispatcher.failure_log.note_blocked(at_quota=lacks_room)
+        # Surplus shards become idle if no call starts. Calls get half of the time, because one may run for long.
+        has_surplus = len(schedule.fresh.shards) > shares.equal_part(stored.record, self._claim.token, stored.workers)
+        if has_surplus and now >= self._drained_at + 2 * _COMMIT_SECONDS:
+            self._drained_at = now
+        with self._dispatcher.lock:
+            self._dispatcher.needs_commit |= needs_commit or is_blocked != schedule.is_blocked
+            schedule.is_blocked = is_blocked
+            self._dispatcher.resume(recorded, stays_paused=has_surplus and now < self._drained_at + _COMMIT_SECONDS)
+        self._log_search(len(schedule.search.suspects))
+
+    def _store_successes(self, calls: list[Call]) -> None:
+        """Move the streams of abandoned calls past their entries, as an operator's skip would. They may have new owners."""
+        if not calls:
+            return
+        name_of = self._schedule.name_of
+        ends = {entry.revision: call for call in calls for entry in call.entries}
+
+        def skip(_: Record, stragglers: dict[str, Straggler]) -> dict[str, Straggler]:
+            return {
+                name: resumed(each, max(own) + 1)
+                for name, each in stragglers.items()
+                if (call := ends.get(each.position)) is not None
+                and each.position in (own := [entry.revision for entry in call.entries if name_of(entry) == name])
+            }
+
+        names = {backlog.name for call in calls for backlog in call.backlogs}
+        self._stored = None
+        edit_streams(self._job.keys, skip, self._job.request_seconds, names=names)
+        with self._dispatcher.lock:
+            del self._dispatcher.late_successes[: len(calls)]
+            self._dispatcher.needs_commit = True
+
+    def _log_takeovers(self, before: Record, after: Record) -> None:
+        token = self._claim.token
+        owners = {old.owner for old, new in zip(before.shards, after.shards, strict=True) if new.owner == token}
+        for owner in sorted(owners - {0, token}):
+            was_leaving = before.marks.get(owner, Marks()).is_leaving
+            fate = "was ended while it stopped" if was_leaving else "has died, or was silent for its ttl"
+            line = "consumer %s: a worker takes over from the lost worker %d, which %s; some entries may repeat"
+            log.warning(line, self._job.keys.name, owner, fate)
+
+    def _log_search(self, suspect_count: int) -> None:
+        search = "search for an entry that kills its workers"
+        if suspect_count and not self._is_searching:
+            line = "consumer %s: a worker starts a %s, with suspects: %d; they run in small groups or alone"
+            log.warning(line, self._job.keys.name, search, suspect_count)
+        elif self._is_searching and not suspect_count:
+            log.warning("consumer %s: a worker has ended its %s", self._job.keys.name, search)
+        self._is_searching = bool(suspect_count)

@@ -4,12 +4,14 @@ from datetime import UTC, datetime
 from typing import Any
 from uuid import UUID
 
+from msgspec.structs import replace
+
 from redpaxos.decisions import EPOCH, MILLISECOND, Decision
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.headers import Headers
 from redpaxos.paxos.values import Entry
-from redpaxos.rpc.arguments import checked_id, checked_stream, stored_values, to_json
+from redpaxos.rpc.arguments import checked_id, checked_number, checked_stream, stored_values, to_json
 from redpaxos.rpc.commands import to_decision
 
 
@@ -22,6 +24,7 @@ def make_entry(
     revision: int = 1,
     id: str | UUID | None = None,
     time: datetime | None = None,
+    attempt: int = 1,
 ) -> Decision:
     """Return an entry as a reader would get it, without a cluster.
 
@@ -30,7 +33,7 @@ def make_entry(
     (b'{"item":"tea"}', 2, {'type': 'placed'})
 
     By default, the entry is the first of its stream, and has a random id and the current time. Raises RejectedError if
-    the value, the stream, the headers or the id are invalid.
+    the value, the stream, the headers, the id or the attempt are invalid.
     """
     if version is not None and stream is None:
         raise RejectedError("a version needs a stream")
@@ -45,4 +48,4 @@ def make_entry(
         stream="" if stream is None else checked_stream(stream),
         version=0 if stream is None else version or 1,
     )
-    return to_decision(entry, mine=False)
+    return replace(to_decision(entry, mine=False), attempt=checked_number("attempt", attempt, lowest=1) or 1)

@@ -4,8 +4,8 @@ from redpaxos.admin.backup.file import Header
 from redpaxos.admin.backup.source import Source
 from redpaxos.client import Client
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.machines.kv.consumers import consumers_in
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX, RECORD_PREFIX
+from redpaxos.paxos.machines.kv.stored_consumers import consumers_in
 
 
 def require_blank(client: Client, cluster: Source, header: Header, timeout: float) -> None:

@@ -3,33 +3,30 @@
 import asyncio
 import logging
 import threading
+from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from contextlib import suppress
 from typing import Any
 
+from redpaxos.consumers.clock import grace_seconds
 from redpaxos.support.stacks import describe_stack
 from redpaxos.support.text import printable
 from redpaxos.support.threads import start_thread
 
 _log = logging.getLogger("redpaxos")
 
-_OVERDUE_SECONDS = 10.0
 _PING_SECONDS = 0.5
 # A worker for actors abandons a call at its time limit, so a coroutine is cancelled up to this much earlier.
 _LEAD_SECONDS = 0.25
 
 
-def grace_seconds(limit_seconds: float) -> float:
-    """Return how long after its time limit a call is overdue, as an abandoned call of an actor is."""
-    return max(limit_seconds, _OVERDUE_SECONDS)
-
-
 class AsyncioThread:
-    """An event loop on a thread of its own. `fail` gets the SystemExit of any of its tasks or callbacks."""
+    """An event loop on a thread of its own. `fail` gets a SystemExit of its tasks or callbacks that no call reports."""
 
     def __init__(self, consumer: str, limit_seconds: float, fail: Callable[[BaseException], None]) -> None:
         self.stuck = ""  # A sentence that says that the loop is blocked far beyond the time limit.
+        self.reported: deque[BaseException] = deque(maxlen=1000)  # The latest exits that have failed calls.
         self._consumer = consumer
         self._limit_seconds = limit_seconds
         self._fail = fail
@@ -84,7 +81,11 @@ class AsyncioThread:
                 try:
                     self._loop.run_forever()
                 except (SystemExit, KeyboardInterrupt) as error:  # A call that awaits the task gets the error too.
-                    self._fail(error)
+                    self._loop.call_later(_PING_SECONDS, self._fail_unless_reported, error)
+
+    def _fail_unless_reported(self, error: BaseException) -> None:
+        if error not in self.reported:
+            self._fail(error)
 
     def _watch(self) -> None:
         """Notice if the loop is blocked. Its own timers cannot, and no time limit works meanwhile."""

@@ -1,0 +1,120 @@
+"""The state of one stream in a worker, and the calls for its entries. This performs no I/O."""
+
+from collections.abc import Iterator
+from enum import Enum, auto
+from heapq import heappop, heappush
+from typing import Generic, TypeVar
+
+from msgspec import Struct
+
+from redpaxos.paxos.machines.kv.consumers import Failure, Straggler
+from redpaxos.paxos.values import Entry
+
+Rank = TypeVar("Rank", float, tuple[bool, int, int])
+
+
+class State(Enum):
+    """What a stream waits for. A stream that is in none of these states has no backlog, and is level with its shard."""
+
+    UNREAD = auto()  # Its next entries, which must be read again.
+    DUE = auto()  # A free caller.
+    RUNNING = auto()  # The end of its call.
+    PAUSED = auto()  # The time of its next attempt.
+    PARKED = auto()  # `retry_parked`, or an operator.
+    HELD = auto()  # The end of the abandoned call for its entry, on any worker. It is listed as parked.
+    OCCUPIED = auto()  # The end of a call that began before a lost claim or an operator's skip.
+    AHEAD = auto()  # Its shard, whose position is lower than its own.
+
+
+class Backlog(Struct, eq=False):
+    """One stream's unhandled entries that are no longer fresh.
+
+    They all lie between `position` and `last`. Those below `end` are in `entries`, and the others form the *gap*.
+    `entries` is only a cache, which can be dropped at any time unless a call runs.
+    """
+
+    name: str  # The stream, or a result of job_name().
+    entries: list[Entry]
+    end: int
+    last: int
+    count: int  # As in Straggler.
+    calling_count: int = 0  # How many of the entries its running call has.
+    state: State = State.RUNNING
+    ticket: int = 0  # This changes with the state. It is 0 during the call for a fresh entry that has opened it.
+    has_key: bool = False  # Set from its first failure or gap until it has caught up.
+    failure: Failure | None = None
+    cause: BaseException | None = None  # Set while its first entry is due to become a dead letter.
+    single_end: int = 0  # As in Straggler.
+
+    @property
+    def position(self) -> int:
+        """The revision below which the stream is handled."""
+        return self.entries[0].revision if self.entries else self.end
+
+    @property
+    def has_gap(self) -> bool:
+        """Whether it may have entries that are not in the cache."""
+        return self.end <= self.last
+
+    @property
+    def is_parked(self) -> bool:
+        """Whether the stream is listed as parked. That includes the time of a retry."""
+        return self.failure is not None and bool(self.failure.error)
+
+    @property
+    def wanted_end(self) -> int:
+        """The revision below which to read its gap. A failing entry is read alone, unless the others need counting."""
+        return self.end + 1 if self.failure is not None and self.count else self.last + 1
+
+    def straggler(self) -> Straggler:
+        """Return what the cluster stores."""
+        position = self.position
+        return Straggler(position, self.last, self.count, self.failure, self.single_end * (position < self.single_end))
+
+
+class Call(Struct, eq=False):
+    """One call of the handler, or of `dead_letter` if it has a `cause`."""
+
+    entries: list[Entry]
+    backlogs: list[Backlog]
+    started_at: float
+    thread_id: int = 0  # The thread that makes the call.
+    attempt: int = 1
+    cause: BaseException | None = None
+    is_late: bool = False  # Whether it is a retry, or for a stream that catches up.
+    is_recorded: bool = False  # Whether it must be committed before it begins.
+    is_abandoned: bool = False
+
+
+class Queue(Generic[Rank]):
+    """Backlogs in the order of a rank. A backlog leaves every queue as soon as its state changes."""
+
+    def __init__(self) -> None:
+        self.items: list[tuple[Rank, int, Backlog]] = []  # A heap. Items with old tickets are void.
+
+    def __iter__(self) -> Iterator[Backlog]:
+        self.first()
+        return iter([backlog for _, ticket, backlog in self.items if ticket == backlog.ticket])
+
+    def add(self, rank: Rank, backlog: Backlog) -> None:
+        """Add a backlog for as long as it stays in its present state."""
+        heappush(self.items, (rank, backlog.ticket, backlog))
+
+    def first(self) -> Backlog | None:
+        """Return the backlog with the lowest rank, whose item is then the first."""
+        items = self.items
+        while items:
+            _, ticket, backlog = items[0]
+            if ticket == backlog.ticket:
+                return backlog
+            heappop(items)
+        return None
+
+    def firsts(self, count: int) -> list[Backlog]:
+        """Return up to `count` backlogs with the lowest ranks."""
+        taken = []
+        while len(taken) < count and self.first() is not None:
+            taken.append(heappop(self.items))
+        for item in taken:
+            heappush(self.items, item)
+        return [backlog for _, _, backlog in taken]

@@ -1,0 +1,288 @@
+"""Share a schedule between the threads of a worker. Every kind of handler pulls its calls in the same way:
+
+    while (call := dispatcher.poll(wake)) is not None:
+        dispatcher.end(call, error_of(handler, call))
+
+One lock guards the schedule. Nothing waits for the cluster, logs, or runs a user's code while it holds that lock.
+"""
+
+import math
+import threading
+from collections import deque
+from collections.abc import Callable
+from time import monotonic, time
+from typing import TypeAlias
+
+from redpaxos.consumers import retries
+from redpaxos.consumers.backlog import Call
+from redpaxos.consumers.failures import FailureLog
+from redpaxos.consumers.job import Job
+from redpaxos.consumers.schedule import Schedule
+from redpaxos.rpc.futures import Bell, Reply
+
+OnCall: TypeAlias = Callable[[Call, BaseException | None], None]
+"""Gets a call or a dead letter that ends, and its error. It runs on any thread, and must not block or raise."""
+
+_EXIT_ATTEMPTS = (1, 4)
+# The abandoned calls of this process that still run, each with its cluster's ID and its consumer. They outlast a run.
+_HUNG: dict[Call, tuple[str, str]] = {}
+
+
+class Dispatcher:
+    """The calls of one run. Any thread may use it."""
+
+    def __init__(self, job: Job, stopped: Reply[None]) -> None:
+        self.job = job
+        self.stopped = stopped  # Done after Consumer.stop().
+        self.halted: Reply[None] = Reply()  # Done once no further call will start, for whatever reason.
+        self.failures: list[BaseException] = []  # The first has ended the run.
+        self.failure_log = FailureLog(job.keys.name)
+        self.on_call: OnCall | None = None
+        self.on_abandoned: Callable[[], object] = lambda: None
+        self.lock = threading.Lock()  # For all the following fields.
+        self.schedule = Schedule(job.options, time() - monotonic())
+        self.sure_until: Callable[[], float] = float  # Returns the time until which the claim is sure to last, or 0.
+        self.is_paused = False  # Whether no call may start, because shards are being released.
+        self.needs_commit = False
+        self.unrecorded: list[Call] = []  # These count as running, but begin only after a commit.
+        self.late_successes: list[Call] = []  # The abandoned calls whose success is not stored yet.
+        self.slow_calls: list[Call] = []
+        self._recorded: deque[Call] = deque()  # These may begin.
+        self._open_until = 0.0  # A copy of sure_until() for advance(), or 0 while paused.
+        self._idle: deque[Callable[[], object]] = deque()  # Each wakes a caller that has no call. The last goes first.
+        self._waiters: dict[Bell, Callable[[], bool]] = {}  # The worker's own threads, with what they wait for.
+        self._started_at = monotonic()
+
+    def fail(self, error: BaseException) -> None:
+        """End the run with this error, after the running calls. This takes no lock."""
+        self.failures.append(error)
+        self.halted.finish()
+
+    # ---- the callers -------------------------------------------------------------------------------------------------
+
+    def poll(self, wake: Callable[[], object], *, is_ailing: bool = False, takes_retries: bool = True) -> Call | None:
+        """Return the next call. If there is none, `wake` is called once there may be one, or the worker has halted.
+
+        A caller that `is_ailing` is woken only if no other is idle.
+        """
+        with self.lock:
+            call = self._take(monotonic(), takes_retries=takes_retries)
+            if call is None and is_ailing:
+                self._idle.appendleft(wake)
+            elif call is None:
+                self._idle.append(wake)
+            self.notify(wakes_caller=call is not None)
+        if call is not None and call.is_recorded and call.entries[0].revision in self.schedule.search.suspects:
+            self.failure_log.note_suspect(call)
+        return call
+
+    def advance(self, call: Call) -> Call | None:
+        """Report a success, and return the caller's next call if one can start immediately."""
+        if call.is_late or call.is_recorded or call.attempt > 1 or call.cause is not None:
+            self.end(call, None)
+            return None
+        if self.on_call is not None:
+            self.on_call(call, None)
+        schedule = self.schedule
+        with self.lock:
+            now = monotonic()
+            is_open = now < self._open_until and not self.halted.outcomes
+            if is_open and (following := schedule.follow(call, now)) is not None:
+                return following
+            self._succeed(call, now)
+            following = None if call.is_abandoned or self._recorded else self._take(now, takes_retries=True)
+            self.notify()
+        if call.is_abandoned:
+            self.failure_log.note_success(call)
+        return following
+
+    def end(self, call: Call, error: BaseException | None, *, is_exit: bool = False) -> None:
+        """Report the outcome of a call. An exit is a failure that leads to no dead letter."""
+        if error is not None and self.job.options.fail_fast:
+            self.abort(call, error)
+            return
+        if self.on_call is not None:
+            self.on_call(call, error)
+        # The line comes first, so that it precedes those about its consequences.
+        if error is None:
+            self.failure_log.note_success(call)
+        else:
+            self.failure_log.note_failure(call, error, ends_run=is_exit and bool(self.failures))
+        with self.lock:
+            if error is None:
+                self._succeed(call, monotonic())
+            else:
+                # The shutdown itself may have caused a last failure.
+                self.schedule.fail(call, error, monotonic(), is_exit=is_exit, may_end=not self.stopped.done())
+                _HUNG.pop(call, None)
+                self.needs_commit |= call.is_recorded or call.is_abandoned or call.backlogs[0].is_parked
+            self.notify()
+
+    def abort(self, call: Call, error: BaseException) -> None:
+        """End the run with the error of a call. That counts as no attempt, unless the call was abandoned."""
+        self.fail(error)
+        if self.on_call is not None:
+            self.on_call(call, error)
+        with self.lock:
+            if call in self.schedule.running:
+                self.schedule.put_back(call, monotonic())
+            elif call in self.schedule.abandoned:
+                self.schedule.fail(call, error, monotonic(), is_exit=True)
+                _HUNG.pop(call, None)
+            self.notify()
+
+    def interrupt(self, error: BaseException) -> None:
+        """End the run with an error that may have interrupted this thread anywhere, such as Ctrl-C. Its call is void."""
+        self.fail(error)
+        with self.lock:
+            own = (threading.get_ident(), 0)
+            for call in [each for each in self.schedule.running if each.thread_id in own]:
+                del self.schedule.running[call]  # Its backlogs keep their positions, and no further call starts.
+            self.unrecorded.clear()
+            self._recorded.clear()
+            self.notify()
+
+    def abandon(self, call: Call) -> None:
+        """Report that a call continues beyond its time limit. Its caller still reports the outcome."""
+        with self.lock:
+            if call not in self.schedule.running:
+                return
+            self.schedule.abandon(call, monotonic())
+            _HUNG[call] = self._consumer_id
+            self.needs_commit = True
+            is_at_limit = len(self.schedule.abandoned) == self.job.options.max_calls
+            self.notify()
+        self.failure_log.note_abandoned(call, self.job.options.limit_seconds, self.job.options.max_calls * is_at_limit)
+        self.on_abandoned()
+
+    def is_open(self, call: Call) -> bool:
+        """Return whether the outcome of a call has yet to be reported."""
+        with self.lock:
+            return call in self.schedule.running or call in self.schedule.abandoned
+
+    def take_over(self, call: Call) -> bool:
+        """Make this thread the caller of a call that another has taken. Return False if the call is withdrawn."""
+        with self.lock:
+            call.thread_id = threading.get_ident()
+            return call in self.schedule.running or call in self.schedule.abandoned
+
+    def withdraw(self, call: Call) -> bool:
+        """Put back a call of this thread, and return True, unless another thread has taken it over."""
+        with self.lock:
+            if is_own := call.thread_id == threading.get_ident() and call in self.schedule.running:
+                self.schedule.put_back(call, monotonic())
+                self.notify()
+        return is_own
+
+    def must_exit(self, call: Call) -> bool:
+        """Return whether sys.exit() in this call ends the worker.
+
+        A handler may exit to get a new connection. Yet one entry that always exits must cause no restart loop.
+        """
+        return call.attempt in _EXIT_ATTEMPTS or monotonic() >= self._started_at + retries.RESTART_SECONDS
+
+    def _take(self, now: float, *, takes_retries: bool) -> Call | None:
+        if self.halted.outcomes:
+            return None
+        sure_until = self.sure_until()
+        self._open_until = 0.0 if self.is_paused else sure_until
+        if now >= sure_until:
+            self.needs_commit = True  # A commit confirms the claim.
+            return None
+        call = None
+        while call is None and not self._recorded:
+            if self.is_paused or (entry := self.schedule.peek(now, takes_retries=takes_retries)) is None:
+                return None
+            call = self.schedule.start(entry, now)
+            if call.is_recorded:
+                call.started_at = math.inf
+                self.unrecorded.append(call)
+                self.needs_commit = True
+                call = None
+        call = call or self._recorded.popleft()
+        call.started_at = now
+        call.thread_id = threading.get_ident()
+        return call
+
+    def _succeed(self, call: Call, now: float) -> None:
+        self.schedule.succeed(call, now)
+        if call.is_abandoned:
+            self.late_successes.append(call)
+            _HUNG.pop(call, None)
+        # A death must not count against a recorded call that has ended.
+        self.needs_commit |= call.is_recorded or call.is_abandoned
+
+    # ---- the worker's own threads ------------------------------------------------------------------------------------
+
+    def wait_until(self, holds: Callable[[], bool], bell: Bell, seconds: float) -> None:
+        """Wait until a condition holds under the lock, or for a bell that only this thread uses, or for this long."""
+        with self.lock:
+            if holds():
+                return
+            self._waiters[bell] = holds
+        bell.sleep(seconds)
+        with self.lock:
+            self._waiters.pop(bell, None)
+
+    def drop_shards(self) -> None:
+        """Forget all shards, because the claim has ended. The streams of running calls stay occupied."""
+        with self.lock:
+            self.sure_until = float
+            self._open_until = 0.0
+            self._put_back_unbegun()
+            self.schedule.assign((), {}, monotonic())
+            self.schedule.uncommitted_count = 0
+
+    # The remaining methods need the lock.
+
+    def notify(self, *, wakes_caller: bool = True) -> None:
+        """After a change, wake the threads that have work. Each caller that gets a call wakes the next."""
+        if self.halted.outcomes:
+            while self._idle:
+                self._idle.pop()()
+        elif self._idle and wakes_caller and self._has_call():
+            self._idle.pop()()
+        for bell in [bell for bell, holds in self._waiters.items() if holds()]:
+            del self._waiters[bell]
+            bell.ring()
+
+    def pause(self) -> None:
+        """Start no call until resume()."""
+        self.is_paused = True
+        self._open_until = 0.0
+
+    def resume(self, recorded: list[Call], *, stays_paused: bool) -> None:
+        """Continue after a commit, which has recorded these calls."""
+        self._recorded += [call for call in recorded if call in self.unrecorded]
+        self.unrecorded = [call for call in self.unrecorded if call not in recorded]
+        self.is_paused = False
+        if stays_paused:
+            self.pause()
+        self.notify()
+
+    def put_back_if_halted(self) -> bool:
+        """Return whether the worker has halted. If so, only the calls that have begun are running afterwards."""
+        if is_halted := self.halted.done():
+            self._put_back_unbegun()
+        return is_halted
+
+    def hung_revisions(self) -> set[int]:
+        """Return the revisions that no worker may call, because of this process's abandoned calls."""
+        calls = [call for call, consumer_id in _HUNG.copy().items() if consumer_id == self._consumer_id]
+        return {entry.revision for call in [*calls, *self.late_successes] for entry in call.entries}
+
+    @property
+    def _consumer_id(self) -> tuple[str, str]:
+        return self.job.keys.thread.engine.connection.cluster_id, self.job.keys.name
+
+    def _has_call(self) -> bool:
+        now = monotonic()
+        if now >= self.sure_until():
+            return False
+        return bool(self._recorded) or (not self.is_paused and self.schedule.peek(now) is not None)
+
+    def _put_back_unbegun(self) -> None:
+        for call in [*self.unrecorded, *self._recorded]:
+            self.schedule.put_back(call, monotonic())
+        self.unrecorded.clear()
+        self._recorded.clear()
