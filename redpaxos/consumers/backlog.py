@@ -112,7 +112,7 @@ class Queue(Generic[Rank]):
 
     def firsts(self, count: int) -> list[Backlog]:
         """Return up to `count` backlogs with the lowest ranks."""
-        taken = []
+        taken: list[tuple[Rank, int, Backlog]] = []
         while len(taken) < count and self.first() is not None:
             taken.append(heappop(self.items))
         for item in taken:

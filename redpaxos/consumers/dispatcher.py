@@ -132,7 +132,7 @@ class Dispatcher:
             self.notify()
 
     def interrupt(self, error: BaseException) -> None:
-        """End the run with an error that may have interrupted this thread anywhere, such as Ctrl-C. Its call is void."""
+        """End the run with an error that may have interrupted this thread anywhere, such as Ctrl-C."""
         self.fail(error)
         with self.lock:
             own = (threading.get_ident(), 0)

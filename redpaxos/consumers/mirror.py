@@ -51,7 +51,7 @@ class Mirror:
     def update(
         self, stored: StoredConsumer, shards: Collection[int], found: Iterable[StreamKey]
     ) -> list[tuple[str, Straggler | None, Straggler]]:
-        """Keep only these shards, and take the keys that were read. Return each stream that differs, before and after."""
+        """Keep only these shards, and take the keys that were read. Return each changed stream, before and after."""
         record = stored.record
         for number in self._keys.keys() - shards:
             del self._keys[number]

@@ -119,7 +119,7 @@ class Tenure:
         thread.post(thread.engine.loop.cancel, self._changed)
 
     def _adopt(self, stored: StoredConsumer) -> None:
-        """Follow the edits, and the changes of the worker's shards. A write with an unknown outcome may have made some."""
+        """Follow the edits, and the changes of the worker's shards, even those of a write with an unknown outcome."""
         schedule, token = self._schedule, self._claim.token
         own = shares.shards_of(stored.record, token)
         kept = own & schedule.fresh.shards
@@ -176,9 +176,9 @@ class Tenure:
         self._adopt(written)
         self._stored = written
         has_gained = not schedule.fresh.shards <= own.keys()
-        if self._end_revision < math.inf and has_tried and not has_gained:
-            if written.record.position >= self._end_revision:
-                dispatcher.halted.finish()
+        may_be_done = self._end_revision < math.inf and has_tried and not has_gained
+        if may_be_done and written.record.position >= self._end_revision:
+            dispatcher.halted.finish()
         self._continue(written, recorded, needs_commit=has_gained)
         self._store_successes(successes)
         if is_stopping and not successes:
@@ -209,7 +209,7 @@ class Tenure:
     def _write(
         self, stored: StoredConsumer, record: Record, changes: dict[str, Straggler | None]
     ) -> StoredConsumer | None:
-        """Write the keys, and then the shards. Return the consumer afterwards, or None if the commit must be repeated."""
+        """Write the keys, and then the shards. Return the consumer afterwards, or None to try again."""
         own = self._schedule.fresh.shards
         if (unsaved := self._mirror.write(stored, changes)) is None:
             return None
@@ -270,7 +270,7 @@ class Tenure:
         self._log_search(len(schedule.search.suspects))
 
     def _store_successes(self, calls: list[Call]) -> None:
-        """Move the streams of abandoned calls past their entries, as an operator's skip would. They may have new owners."""
+        """Move the streams of abandoned calls past their entries, as a skip would. They may have new owners."""
         if not calls:
             return
         name_of = self._schedule.name_of

@@ -10,7 +10,7 @@ import pykka
 import pytest
 
 from redpaxos.actors import Acceptor, Learner, Proposer
-from redpaxos.consumers import abandoned
+from redpaxos.consumers import clock
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
 from tests.helpers.cluster import eventually
 from tests.helpers.servers import free_port
@@ -84,11 +84,11 @@ def test_a_stuck_worker_says_where_until_its_call_returns(network, address, gate
 
     caplog.set_level(logging.INFO)
     learner = Learner.start(network, 1, [1], http=address)
-    monkeypatch.setattr(abandoned, "_OVERDUE_SECONDS", 3600)
+    monkeypatch.setattr(clock, "_OVERDUE_SECONDS", 3600)
     learner.consume("books", Cook.start(on_receive=query_database), time_limit=0.05)
     eventually(lambda: "has parked" in caplog.text)
     assert warning() == "0.0"
-    monkeypatch.setattr(abandoned, "_OVERDUE_SECONDS", 0)
+    monkeypatch.setattr(clock, "_OVERDUE_SECONDS", 0)
     eventually(lambda: f"revision 1 is blocked in {query_database.__qualname__}" in caplog.text)
     assert (warning(), get(address, "/live")) == ("1.0", "ok")
     gate.set()

@@ -94,7 +94,7 @@ def test_a_bad_entry_parks_only_its_stream(proposer, learner, error):
     for stream, value in (("a", "bad"), ("a", "held"), ("b", "good")):
         proposer.append(value, stream=stream)
     assert got.get(timeout=SECONDS) == "good"
-    assert [each.stream for each in status().parked] == ["a"]
+    eventually(lambda: [each.stream for each in status().parked] == ["a"])
 
 
 def test_a_stopping_learner_answers_the_running_call_and_commits_it_before_on_stop(network, proposer):

@@ -115,3 +115,23 @@ def delegating(entry):
 
 partially = partial(_cook_with, "salt")
 instance = _Cook()
+
+
+class Kitchen:
+    async def on_start(self):
+        note("starting")
+        await _file("go")
+        self._loop = asyncio.get_running_loop()
+        self._count = 0
+
+    async def on_receive(self, entry):
+        assert self._loop is asyncio.get_running_loop()
+        self._count += 1
+
+    async def on_stop(self):
+        note(f"closed after {self._count}")
+
+
+class FailsToStart(Kitchen):
+    async def on_start(self):
+        raise KeyError("DATABASE_URL")

@@ -18,11 +18,10 @@ COOK = f"{ASYNC}:cook"
 def short_grace(tmp_path):
     """Return a handler whose calls are overdue soon after their time limit."""
     source = f"""
-from redpaxos.cli.actor_process import asyncio_thread
-from redpaxos.consumers import abandoned
+from redpaxos.consumers import clock
 from {ASYNC} import cook, runs_its_own_loop
 
-asyncio_thread._OVERDUE_SECONDS = abandoned._OVERDUE_SECONDS = 0
+clock._OVERDUE_SECONDS = 0
 """
     (tmp_path / "hurried.py").write_text(source)
     return "hurried:cook"
@@ -150,7 +149,7 @@ def test_a_cancelled_call_gets_no_second_attempt_while_its_thread_runs(shop, tmp
     eventually(lambda: errors_of(shop) != [])
     assert (errors_of(shop)[0].partition(":")[0], worker.lines().count("waiting")) == ("AbandonedCallError", 1)
     (tmp_path / "go").touch()
-    worker.log.await_text("has failed, so")
+    worker.log.await_text("the abandoned call for")
 
 
 @pytest.mark.usefixtures("short_grace")
@@ -173,15 +172,15 @@ def test_restarts_park_an_entry_that_blocks_the_event_loop(shop, short_grace):
 
 
 @pytest.mark.parametrize("value", ["exit", "exit in a task"])
-def test_an_exit_ends_the_process_with_1_and_is_evidence_against_its_entry(shop, value):
+def test_a_first_exit_ends_the_process_with_1_and_the_next_is_only_a_failure(shop, value):
     shop.order(value)
-    for _ in range(2):
-        worker = shop.run(COOK, "--concurrency", "2")
-        assert (worker.await_end(), "has failed with SystemExit: no database" in worker.last_line) == (1, True)
-        assert worker.log.read_text().count('sys.exit("no database")') == 1
-        shop.order("tea")
-    assert "cooked tea" in worker.lines()
-    assert errors_of(shop)[0].startswith("workers lost while handling this entry")
+    worker = shop.run(COOK, "--concurrency", "2")
+    assert (worker.await_end(), "has failed with SystemExit: no database" in worker.last_line) == (1, True)
+    assert worker.log.read_text().count('sys.exit("no database")') == 1
+    shop.order("tea")
+    worker = shop.run(COOK, "--concurrency", "2", "--attempts", "2", "--no-follow")
+    assert (worker.await_end(), "cooked tea" in worker.lines()) == (3, True)
+    assert errors_of(shop) == ["SystemExit: no database"]
 
 
 @pytest.mark.parametrize("is_released", [False, True])
@@ -201,9 +200,9 @@ def test_a_kill_during_a_deploy_is_no_evidence(shop, value):
         worker = shop.run(COOK, "--concurrency", "2", "--attempts", "1", "--ttl", "1")
         worker.out.await_text("waiting")
         worker.process.terminate()
-        eventually(lambda: shop.record().leaving[-1:] == [max(each.owner for each in shop.record().shards)])
+        eventually(lambda: max(each.owner for each in shop.record().shards) in shop.record().marks)
         worker.end(signal.SIGKILL)
-    assert (errors_of(shop), shop.record().suspects) == ([], {})
+    assert (errors_of(shop), any(each.suspects for each in shop.record().shards)) == ([], False)
 
 
 def test_an_entry_that_kills_its_workers_is_parked(shop):
@@ -226,11 +225,23 @@ def test_it_is_not_ready_after_a_lost_claim(shop, tmp_path):
     eventually(lambda: worker.probes() == (200, 200))
 
 
-def test_without_the_extra_only_an_async_handler_is_refused(shop, tmp_path):
+def test_an_async_handler_needs_no_extra(shop, tmp_path):
     (tmp_path / "bare.py").write_text(f"import sys\nsys.modules['greenlet'] = None\nfrom {ASYNC} import *")
     shop.order("bad", "tea")
-    worker = shop.run("bare:cook", is_fork=False)
-    assert (worker.await_end(), "redpaxos[asyncio]" in worker.last_line, shop.exists()) == (2, True, False)
-    options = "--dead-letter", "bare:bury", "--attempts", "1", "--no-follow"
-    worker = shop.run("bare:runs_its_own_loop", *options, is_fork=False)
-    assert (worker.await_end(), worker.lines()[1:]) == (0, ["buried bad: no such dish", "cooked tea"])
+    worker = shop.run("bare:cook", "--dead-letter", "bare:bury", "--attempts", "1", "--no-follow", is_fork=False)
+    assert (worker.await_end(), sorted(worker.lines()[1:])) == (0, ["buried bad: no such dish", "cooked tea"])
+
+
+def test_one_instance_of_a_class_starts_before_the_worker_is_ready_and_stops_after_it(shop, tmp_path):
+    shop.order("tea", "soup")
+    worker = shop.run(f"{ASYNC}:Kitchen", "--concurrency", "2")
+    worker.out.await_text("starting")
+    assert (worker.probes(), shop.exists()) == ((200, 503), False)
+    (tmp_path / "go").touch()
+    eventually(lambda: worker.metrics()["calls_total"] == 2)
+    assert (worker.end(signal.SIGTERM), worker.lines()[-1]) == (0, "closed after 2")
+
+
+def test_a_class_whose_start_fails_creates_no_consumer(shop):
+    worker = shop.run(f"{ASYNC}:FailsToStart")
+    assert (worker.await_end(), "KeyError: 'DATABASE_URL'" in worker.last_line, shop.exists()) == (1, True, False)

@@ -187,19 +187,18 @@ def test_a_dead_letter_lets_its_stream_continue(shop, redpaxos):
     assert f"{shop.name}'  next revision" in redpaxos("consumer", "ls").stdout
 
 
-def test_the_list_shows_a_blocked_worker_and_one_command_skips_all_parked_entries(shop, redpaxos):
-    shop.order("bad", "tea", *["bad"] * 101, "soup")
-    worker = shop.run("cook", "--attempts", "1")
-    eventually(lambda: shop.status().blocked and len(shop.status().parked) == 101)
+def test_the_list_shows_many_parked_streams_and_one_command_skips_all_parked_entries(shop, redpaxos):
+    shop.order("bad", "tea", *["bad"] * 100, "soup")
+    worker = shop.run("cook", "--attempts", "1", "--retry-parked", "never")
+    eventually(lambda: "cooked soup" in worker.lines() and len(shop.status().parked) == 101)
     listing = redpaxos("consumer", "ls").stdout
-    assert f"`redpaxos consumer skip {shop.name} --all`" in listing
     assert f"{shop.name}'  oldest parked revision {shop.status().parked[0].revision}  lag" in listing
     assert (listing.count(f"'{shop.name}/"), "only -o json lists: 1 (ValueError: 1)\n" in listing) == (100, True)
     [record] = [each for each in lines_of(redpaxos("consumer", "ls", "-o", "json")) if each["name"] == shop.name]
-    assert (record["blocked"], len(record["parked"])) == (True, 101)
+    assert (record["backlog"], len(record["parked"])) == (0, 101)
     assert [redpaxos("consumer", "skip", shop.name, *words).exit_code for words in ([], ["1", "--all"])] == [2, 2]
     assert redpaxos("consumer", "skip", shop.name, "--all").stdout == "skipped entries: 101\n"
-    worker.out.await_text("cooked soup")
+    eventually(lambda: not shop.status().parked)
 
 
 def test_parked_streams_and_another_prefix_are_a_definite_no(shop):

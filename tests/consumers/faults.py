@@ -24,7 +24,7 @@ from urllib.request import ProxyHandler, build_opener
 import redpaxos
 import redpaxos.asyncio
 from redpaxos.cli.demo.redis_server import start_child
-from redpaxos.consumers.failures import is_safe_to_repeat
+from redpaxos.consumers.failures import ABANDONED, DEATHS
 from tests.consumers.checker import Call, calls_of, entries_of, problems_of
 from tests.helpers.cluster import LAYOUTS, NODES, Cluster, eventually
 from tests.helpers.parts import Ended, parse_arguments, spans, work_off
@@ -135,7 +135,7 @@ class Run:
             status = self.client.consumer("billing").status()
             self.positions.append(status.next_revision)
             for parked in status.parked:
-                if not is_safe_to_repeat(parked.error):  # Only these need an operator.
+                if parked.error.startswith((DEATHS, ABANDONED)):  # Only these need an operator.
                     self.client.consumer("billing").retry(parked.stream)
             time.sleep(0.05)
             return holds(status)

@@ -10,9 +10,8 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos import OutcomeUnknownError, RejectedError
-from redpaxos.consumers import shares
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import CLAIMS, shard_of
+from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.consumers.checker import entries_of
 from tests.consumers.workers import failing
@@ -54,12 +53,10 @@ def check_recovery(workers, **faults):
     workers.check(**faults)
 
 
-@pytest.mark.parametrize("room", [100, 2, 0])
-def test_late_successes_resume_their_streams_and_surplus_threads_end(workers, database, monkeypatch, caplog, room):
-    monkeypatch.setattr(shares, "STRAGGLER_COUNT", room)
+def test_late_successes_resume_their_streams_and_surplus_threads_end(workers, database, caplog):
     workers.append(6, 2)
     workers.start(database, concurrency=2, **OPTIONS)
-    workers.until(lambda status: caplog.text.count("attempt 1 failed") == 6 and len(status.parked) == min(room, 6))
+    workers.until(lambda status: caplog.text.count("attempt 1 failed") == 6 and len(status.parked) == 6)
     database.recover()
     check_recovery(workers)
     workers.until(lambda _: sum(thread.is_alive() for thread in database.threads) <= 2)
@@ -71,7 +68,7 @@ def test_max_calls_includes_the_calls_abandoned_under_an_earlier_claim(workers, 
     workers.until(lambda status: len(status.parked) >= 3 and "reached max_calls=3" in caplog.text)
     client.kv.delete_prefix(f"{CONSUMER_PREFIX}billing{CLAIMS}")
     keys = ConsumerKeys(client.kv, "billing")
-    workers.until(lambda _: keys.read(60)[0].record.shards[0].lost_owner and len(database.hung) >= 3)
+    workers.until(lambda _: keys.read(60)[0].record.shards[0].is_lost and len(database.hung) >= 3)
     database.hung[0].put(None)
     workers.until(lambda status: len(status.parked) >= 3 and len(database.hung) >= 4)
     assert len(database.hung) == 4
@@ -92,18 +89,6 @@ def test_a_worker_at_max_calls_leaves_its_streams_to_another_until_a_call_ends(w
     workers.stop(other)
     database.recover()
     check_recovery(workers)
-
-
-def test_a_worker_at_max_calls_keeps_a_stream_that_it_could_not_park(workers, database, monkeypatch, caplog):
-    monkeypatch.setattr(shares, "STRAGGLER_COUNT", 0)
-    # A worker keeps its lowest shards when another joins.
-    workers.client.stream(min(map(str, range(100)), key=shard_of)).append(0)
-    workers.append(20, 2)
-    workers.start(database, max_calls=1, **OPTIONS)
-    workers.until(lambda _: "reached max_calls=1" in caplog.text)
-    workers.start()
-    workers.until(lambda _: workers.calls)
-    assert "leaves its streams" not in caplog.text
 
 
 def test_a_worker_at_max_calls_can_stop(workers, database):
@@ -144,35 +129,19 @@ def test_the_late_success_of_a_retried_parked_entry_counts(workers, database):
 @pytest.mark.parametrize("is_written", [False, True])
 def test_a_late_success_survives_a_write_with_an_unknown_outcome(workers, database, monkeypatch, is_written):
     def write_unreliably(*arguments):
-        monkeypatch.setattr(ConsumerKeys, "write_record", write)
+        monkeypatch.setattr(ConsumerKeys, "edit_keys", write)
         if is_written:
             write(*arguments)
         raise OutcomeUnknownError("lost", "")
 
-    write = ConsumerKeys.write_record
+    write = ConsumerKeys.edit_keys
     workers.append(1, 2)
     workers.start(database, **OPTIONS)
     workers.until(lambda status: status.parked)
-    monkeypatch.setattr(ConsumerKeys, "write_record", write_unreliably)
+    monkeypatch.setattr(ConsumerKeys, "edit_keys", write_unreliably)
     database.recover()
     check_recovery(workers)
-    assert ConsumerKeys.write_record is write
-
-
-@pytest.mark.parametrize(
-    ("error", "retry_parked", "text"),
-    [(ConnectionError("reset"), 0.01, "ConnectionError: reset"), (None, None, "counts only with retry_parked")],
-)
-def test_any_other_late_outcome_is_logged_and_left_to_an_operator(
-    workers, database, caplog, *, error, retry_parked, text
-):
-    workers.append(1, 2)
-    worker = workers.start(database, time_limit=0.05, retry_parked=retry_parked)
-    workers.until(lambda status: status.parked and database.hung)
-    database.hung[0].put(error)
-    workers.until(lambda _: text in caplog.text)
-    workers.stop(worker)
-    assert ([each.revision for each in workers.status().parked], len(database.hung)) == ([1], 1)
+    assert ConsumerKeys.edit_keys is write
 
 
 def test_a_late_success_does_not_move_a_stream_back_after_a_skip(workers, database, caplog):
@@ -185,21 +154,6 @@ def test_a_late_success_does_not_move_a_stream_back_after_a_skip(workers, databa
     workers.until(lambda _: "revision 1 has succeeded" in caplog.text)
     workers.stop(worker)
     assert ([call.version for call in workers.calls], workers.status().next_revision) == ([2, 3, 1], 4)
-
-
-def test_after_a_retry_a_stream_waits_for_both_abandoned_calls(workers, client, database, caplog):
-    workers.append(1, 2)
-    workers.start(database, **OPTIONS)
-    workers.until(lambda status: status.parked)
-    workers.billing.retry()
-    workers.until(lambda status: status.parked and len(database.hung) == 2)
-    database.hung[0].put(None)
-    workers.until(lambda _: "has succeeded" in caplog.text)
-    workers.append(1)
-    workers.until(lambda status: not status.lag)
-    assert workers.status().next_revision == 1
-    database.hung[1].put(ConnectionError())
-    check_recovery(workers)
 
 
 def test_an_abandoned_future_outlasts_the_task_of_its_concurrent_call(workers):
@@ -259,3 +213,23 @@ def test_a_future_that_ends_late_with_an_error_or_more_work_is_no_success(worker
     workers.append(1)
     asyncio.run(main())
     assert workers.status().next_revision == 1
+
+
+def test_a_late_failure_is_an_ordinary_one(workers, database):
+    workers.append(1, 2)
+    workers.start(database, time_limit=0.05, retry_parked=None)
+    workers.until(lambda status: status.parked and database.hung)
+    database.is_stalled = False
+    database.hung[0].put(ConnectionError("reset"))
+    check_recovery(workers)
+
+
+def test_an_operators_retry_does_not_repeat_a_running_call(workers, database):
+    workers.append(1, 2)
+    workers.start(database, concurrency=2, **OPTIONS)
+    workers.until(lambda status: status.parked)
+    assert workers.billing.retry() == 1
+    workers.until(lambda status: status.parked)
+    assert len(database.hung) == 1
+    database.recover()
+    check_recovery(workers)

@@ -7,19 +7,14 @@ import pytest
 
 from redpaxos import OutcomeUnknownError
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.consumers.shares import share_of
 
 pytestmark = pytest.mark.prove
 
 SMALL_LIMITS = {
-    "consumers.backlogs.COMMIT_COUNT": 20,
-    "consumers.tenure.COMMIT_COUNT": 20,
-    "consumers.backlogs.WAITING_BYTES": 20_000,
-    "consumers.backlogs._PAUSED_COUNT": 5,
-    "consumers.feeds._NEAR_COUNT": 3,
-    "consumers.parking.CROWDED_COUNT": 2,
-    "consumers.parking._STREAMS_PER_SECOND": 20,
-    "consumers.shares.STRAGGLER_COUNT": 5,
+    "consumers.schedule.COMMIT_COUNT": 20,
+    "consumers.schedule.WAITING_BYTES": 20_000,
+    "consumers.schedule._READY_COUNT": 5,
+    "consumers.schedule._NEAR_COUNT": 3,
     "consumers.worker._RETRY_SECONDS": 0.005,
     "rpc.selection_reader._PAGE_ENTRY_COUNT": 30,
 }
@@ -36,11 +31,10 @@ CHOICES = {
 def test_nothing_is_lost_or_repeated(workers, monkeypatch, seed):
     chance, execute, lost = Random(seed), ConsumerKeys._execute, []  # noqa: SLF001
 
-    def unreliable(keys, stored, claim, *rest):
-        # A worker whose last commit fails is lost, and may repeat entries.
-        if claim is None or not share_of(stored.record, claim.token).shards or chance.random() > 0.15:
-            return execute(keys, stored, claim, *rest)
-        lost.append(chance.random() < 0.5 and execute(keys, stored, claim, *rest))
+    def unreliable(keys, conditions, operations, claim, timeout):
+        if claim is None or chance.random() > 0.15:
+            return execute(keys, conditions, operations, claim, timeout)
+        lost.append(chance.random() < 0.5 and execute(keys, conditions, operations, claim, timeout))
         raise OutcomeUnknownError("lost", "")
 
     def handle(work):

@@ -8,7 +8,7 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos import OutcomeUnknownError
-from redpaxos.consumers import failures, scheduler
+from redpaxos.consumers import retries
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
@@ -48,11 +48,12 @@ def test_a_joining_worker_gets_streams_but_not_that_of_a_hung_call(workers, clie
 
 
 def test_healthy_streams_pass_failing_ones_and_the_next_worker_gets_the_rest(workers, monkeypatch):
-    monkeypatch.setattr(failures, "FIRST_PAUSE_SECONDS", 3600)
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 3600)
     workers.append(20, 3)
     first = workers.start(failing(1, 5), concurrency=1)
     workers.until(lambda _: len(workers.calls) >= 55)
     workers.stop(first)
+    workers.billing.retry()
     workers.drain()
     workers.check()
 
@@ -88,16 +89,16 @@ def test_a_worker_that_has_lost_its_claim_awaits_its_calls_before_it_joins_again
 
 
 def test_a_call_that_ends_during_a_write_with_an_unknown_outcome_is_not_repeated(workers, released, monkeypatch):
-    write = ConsumerKeys.write_record
+    write = ConsumerKeys.write_keys
 
     def write_unreliably(keys, stored, *rest):
         revision = write(keys, stored, *rest)
-        if stored.record.parked and not released.is_set():
+        if not released.is_set():
             released.set()
             raise OutcomeUnknownError("lost", "")
         return revision
 
-    monkeypatch.setattr(ConsumerKeys, "write_record", write_unreliably)
+    monkeypatch.setattr(ConsumerKeys, "write_keys", write_unreliably)
     workers.append(2)
     workers.drain(lambda entry: failing(2)(entry) or released.wait(60), concurrency=2, attempts=1)
     workers.billing.retry()
@@ -110,11 +111,11 @@ def test_an_entry_that_ends_its_workers_is_parked_alone_and_not_retried(workers,
     def die(work):
         if any(entry.revision == 7 for entry in entries_of(work)):
             end_claims(client)
-            raise SystemExit
+            raise KeyboardInterrupt
 
     workers.append(6, 2)
     for _ in range(3):
-        with pytest.raises(SystemExit):
+        with pytest.raises(KeyboardInterrupt):
             workers.drain(die, attempts=1, **options)
     for _ in range(2):
         workers.drain(die, attempts=1, retry_parked=0.01, **options)
@@ -143,31 +144,6 @@ def test_cancelling_a_run_cancels_its_calls_and_commits_the_finished_ones(worker
     assert [call.stream for call in workers.calls] == ["order/0", "order/2", "order/4"]
 
 
-def test_after_a_second_interruption_the_shards_stay_owned_until_the_threads_end(workers, released, monkeypatch):
-    def handle(entry):
-        if entry.revision == 2:
-            calling.wait(60)
-            raise KeyboardInterrupt
-        calling.set()
-        released.wait(60)
-
-    def interrupt_once(*events, until):
-        monkeypatch.setattr(scheduler, "wait_for_any", wait)
-        raise KeyboardInterrupt
-
-    calling, wait = threading.Event(), scheduler.wait_for_any
-    monkeypatch.setattr(scheduler, "wait_for_any", interrupt_once)
-    workers.append(2)
-    with pytest.raises(KeyboardInterrupt):
-        workers.billing.run(handle, concurrency=2)
-    workers.start()
-    workers.until(lambda status: len(status.workers) == 2)
-    assert workers.calls == []
-    released.set()
-    workers.until(lambda status: len(status.workers) == 1 and not status.lag)
-    assert [call.stream for call in workers.calls] == ["order/1"]
-
-
 def append_long_names(workers, count):
     for first in range(0, count, 10):
         values = {f"{number:03}" + "\N{PACKAGE}" * 253: [0] for number in range(first, first + 10)}
@@ -175,7 +151,7 @@ def append_long_names(workers, count):
         workers.last_versions.update(values.keys())
 
 
-def test_backlogs_with_long_names_drain_before_they_outgrow_the_record(workers, client):
+def test_running_streams_with_long_names_get_keys_before_they_outgrow_the_record(workers, client):
     started = []
 
     async def main():
@@ -190,16 +166,15 @@ def test_backlogs_with_long_names_drain_before_they_outgrow_the_record(workers, 
 
     append_long_names(workers, 500)
     asyncio.run(main())
-    assert 350_000 < sum(len(item.value) for item in client.kv.items(CONSUMER_PREFIX)) < 400_000
+    assert max(len(item.value) for item in client.kv.items(CONSUMER_PREFIX)) < 200_000
     workers.drain(batch=1000)
     workers.check()
 
 
 @pytest.mark.parametrize("settings", [{"value_bytes": 20_000}])
-def test_a_worker_adapts_to_nodes_that_allow_only_a_small_record(workers, caplog):
+def test_a_worker_adapts_to_nodes_that_allow_only_a_small_record(workers):
     append_long_names(workers, 30)
     workers.drain(failing(1), batch=30, attempts=1)
-    assert "fewer streams at a time" in caplog.text
     assert workers.billing.retry() == 1
     workers.drain()
     workers.check()

@@ -53,15 +53,17 @@ def end_claims(client):
 @pytest.mark.parametrize(("value", "exit_codes"), [("kills", [-signal.SIGKILL] * 3), ("exits", [1, 1])])
 def test_an_entry_that_ends_its_process_is_parked_and_named(client, start, value, exit_codes):
     order(client, value, *["tea"] * 20)
+    options = "--concurrency", "4", "--attempts", "4", "--no-follow"
     for code in exit_codes:
         client.stream("late").append("tea")
-        worker = start("--concurrency", "4", "--no-follow")
+        worker = start(*options)
         assert worker.await_end() == code
         end_claims(client)
-    assert "suspect entry of stream 'order/0' at revision 1" in worker.log.read_text()
-    assert start("--concurrency", "4", "--no-follow").await_end() == 3
+    assert "stream 'order/0' at revision 1" in worker.log.read_text()
+    assert start(*options).await_end() == 3
+    errors = {"kills": "workers lost while handling this entry: 2", "exits": "SystemExit: bad order"}
     (parked,) = client.consumer("kitchen").status().parked
-    assert (parked.revision, parked.error) == (1, "workers lost while handling this entry: 2")
+    assert (parked.revision, parked.error) == (1, errors[value])
 
 
 def test_a_cancellation_in_a_function_is_an_ordinary_failure(client, start):

@@ -4,10 +4,8 @@ import threading
 
 import pytest
 
-from redpaxos.consumers import backlogs, feeds
+from redpaxos.consumers import schedule
 from redpaxos.consumers.feed import Feed
-from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import shard_of
 from tests.consumers.checker import entries_of
 from tests.consumers.workers import failing
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
@@ -16,36 +14,15 @@ from tests.helpers.cluster import eventually
 
 @pytest.fixture(autouse=True)
 def _short_distances(monkeypatch):
-    monkeypatch.setattr(feeds, "_NEAR_COUNT", 5)
+    monkeypatch.setattr(schedule, "_NEAR_COUNT", 5)
     monkeypatch.setattr("redpaxos.rpc.selection_reader._PAGE_ENTRY_COUNT", 20)
 
 
 @pytest.fixture
 def old_pages(monkeypatch, released):
-    """A function after which reads from revisions below 10 wait for `released`."""
-    take = Feed._take_pages  # noqa: SLF001
-
-    def block():
-        def take_later(feed):
-            pages = take(feed)
-            return Delayed(pages) if feed.position < 10 and not isinstance(pages, Delayed) else pages
-
-        monkeypatch.setattr(Feed, "_take_pages", take_later)
-
-    class Delayed:
-        def __init__(self, pages):
-            self.stop = pages.stop
-            self._pages = pages
-
-        def __next__(self):
-            released.wait()
-            return next(self._pages)
-
-    return block
-
-
-def record_of(client):
-    return ConsumerKeys(client.kv, "billing").read(SECONDS)[0].record
+    """A function after which the gaps of backlogs are read only once `released` is set."""
+    add = Feed._read_gap  # noqa: SLF001
+    return lambda: monkeypatch.setattr(Feed, "_read_gap", lambda feed: released.wait() and add(feed))
 
 
 @pytest.mark.parametrize("resume", ["skip", "retry", "retry_parked"])
@@ -58,35 +35,18 @@ def test_new_entries_pass_a_resumed_stream_that_is_still_being_read(workers, cli
         workers.billing.skip(1)
     old_pages()
     workers.start(concurrency=2, retry_parked=SECONDS)
-    workers.until(lambda status: not status.parked)
     workers.append(30)
     eventually(lambda: sum(call.version == 3 for call in workers.calls) == 29, 20)
     assert workers.status().next_revision <= 2
     released.set()
-    workers.until(lambda status: not status.lag and not record_of(client).stragglers)
+    workers.until(lambda status: not status.lag and not status.parked)
     versions = [call.version for call in workers.calls if call.stream == "order/0"]
     assert versions == [1, 2, 3][resume == "skip" :]
 
 
-def test_a_shard_that_is_far_behind_catches_up_beside_the_others(workers, client, released, old_pages):
-    workers.append(30, 2)
-    workers.drain()
-    keys = ConsumerKeys(client.kv, "billing")
-    stored, _ = keys.read(SECONDS)
-    stored.record.shards[shard_of("order/0")].position = 1
-    keys.write_record(stored, None, SECONDS)
-    workers.calls[:] = [call for call in workers.calls if shard_of(call.stream) != shard_of("order/0")]
-    old_pages()
-    workers.start(concurrency=2)
-    workers.append(30)
-    eventually(lambda: any(call.version == 3 for call in workers.calls), 20)
-    released.set()
-    workers.check()
-
-
 @pytest.mark.parametrize("options", [{"concurrency": 1}, {"concurrency": 3}, {"concurrency": 2, "batch": 4}], ids=str)
 def test_a_long_backlog_without_a_stream_neither_takes_all_calls_nor_all_memory(workers, client, monkeypatch, options):
-    monkeypatch.setattr(backlogs, "WAITING_BYTES", 20_000)
+    monkeypatch.setattr(schedule, "WAITING_BYTES", 20_000)
     client.propose_many(list(range(400)))
     workers.append(10)
     workers.drain(failing(1), attempts=1)

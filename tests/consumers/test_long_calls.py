@@ -2,10 +2,8 @@
 
 import pytest
 
-from redpaxos.consumers import failures, parked_retries, tenure
+from redpaxos.consumers import retries
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.consumers.losses import Losses
-from redpaxos.consumers.recording import Recording
 from redpaxos.consumers.worker import Worker
 from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
@@ -40,21 +38,19 @@ class Hanging:
     "options", [{"concurrency": 1}, {"concurrency": 4, "is_async": True}, {"concurrency": 2, "batch": 3}], ids=str
 )
 def test_entries_that_have_passed_a_failing_one_are_committed(workers, client, monkeypatch, options):
-    monkeypatch.setattr(failures, "FIRST_PAUSE_SECONDS", 3600)
-    monkeypatch.setattr(tenure, "_LONG_CALL_SECONDS", 0.1)
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 3600)
     workers.drain()
     workers.append(20)
     workers.start(failing(1), **options)
 
     def positions():
         record = stored_of(client).record
-        return {shard.position for shard in record.shards}, [each.position for each in record.stragglers.values()]
+        return {shard.position for shard in record.shards}, record.next_revision
 
-    eventually(lambda: positions() == ({21}, [1]), 20)
+    eventually(lambda: positions() == ({21}, 1), 20)
 
 
-def test_a_worker_whose_streams_keep_up_leaves_its_record_alone(workers, client, monkeypatch):
-    monkeypatch.setattr(tenure, "_LONG_CALL_SECONDS", SECONDS)
+def test_a_worker_whose_streams_keep_up_leaves_its_record_alone(workers, client):
     workers.append(1)
     workers.start(concurrency=8)
     workers.check()
@@ -78,7 +74,7 @@ def test_a_worker_joins_again_beside_its_long_call_and_does_not_repeat_it(worker
     assert handle.hung_count == 1
     assert "order/0" not in {call.stream for call in workers.calls}
     worker.stop()
-    workers.until(lambda _: stored_of(client).record.leaving)
+    workers.until(lambda _: any(each.is_leaving for each in stored_of(client).record.marks.values()))
     assert not workers.runs[worker].done()
     released.set()
     workers.drain()
@@ -91,45 +87,27 @@ def test_a_call_that_is_abandoned_after_its_claim_parks_its_stream(workers, clie
     workers.start(lambda entry: (handle.hung_count or end_claims(client), handle(entry)), concurrency=2, time_limit=1)
     workers.until(lambda status: status.parked)
     assert (workers.status().parked[0].error.partition(":")[0], handle.hung_count) == ("AbandonedCallError", 1)
-    workers.billing.retry()
-    eventually(lambda: handle.hung_count == 2)
-
-
-def test_such_a_call_parks_its_stream_at_an_earlier_entry_too_until_it_succeeds(workers, client, released, monkeypatch):
-    def handle(entry):
-        if entry.revision == 2 and not released.is_set():
-            end_claims(client)
-            released.wait()
-
-    monkeypatch.setattr(tenure, "_COMMIT_SECONDS", 3600)
-    workers.append(1, 3)
-    worker = workers.start(handle, concurrency=2, time_limit=1, retry_parked=3600)
-    workers.until(lambda status: status.parked)
-    assert [each.revision for each in workers.status().parked] == [1]
-    released.set()
-    eventually(lambda: workers.calls[-1].version == 3)
-    workers.stop(worker)
-    workers.check(loss_count=1)
 
 
 def test_a_worker_without_a_free_call_is_no_member_until_it_has_one(workers, client, released, monkeypatch):
     created = []
-    monkeypatch.setattr(Worker, "prepare", lambda self, real=Worker.prepare: (created.append(self), real(self))[1])
+    monkeypatch.setattr(
+        Worker, "start", lambda self, *rest, real=Worker.start: (created.append(self), real(self, *rest))
+    )
     handle = Hanging(released)
     workers.append(1)
     workers.start(handle, time_limit=SECONDS)
     eventually(lambda: handle.hung_count > 0)
     end_claims(client)
-    eventually(lambda: created[0].has_lost_claim)
+    eventually(lambda: not created[0].is_member)
     assert not workers.status().workers
     released.set()
     workers.check(loss_count=1)
-    assert not created[0].has_lost_claim
+    assert created[0].is_member
 
 
 @pytest.mark.parametrize("hangs_in", ["handler", "dead_letter"])
-def test_rounds_of_retries_continue_beside_one_that_hangs(workers, released, monkeypatch, hangs_in):
-    monkeypatch.setattr(parked_retries, "_OVERRUN_SECONDS", 0.05)
+def test_retries_continue_beside_one_that_hangs(workers, released, hangs_in):
     hang = Hanging(released)
     outage = [1, 2, 3]
 
@@ -153,12 +131,7 @@ def test_rounds_of_retries_continue_beside_one_that_hangs(workers, released, mon
     assert hang.hung_count == 1
 
 
-@pytest.mark.parametrize("is_recorded", [False, True])
-def test_a_long_batch_over_many_shards_does_not_stop_their_other_streams_when_a_worker_joins(
-    workers, client, released, monkeypatch, is_recorded
-):
-    monkeypatch.setattr(Losses, "may_have_killed", lambda *_: is_recorded)
-    monkeypatch.setattr(Recording, "is_active", is_recorded)
+def test_a_long_batch_over_many_shards_does_not_stop_their_other_streams_when_a_worker_joins(workers, client, released):
     handle = Hanging(released)
     workers.append(300)
     workers.start(handle, concurrency=2, batch=300)

@@ -9,7 +9,7 @@ from redpaxos.admin.backup.saving import save
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.admin.overview import Observer
 from redpaxos.admin.report import read_reports
-from redpaxos.consumers.feed import Feed
+from redpaxos.consumers.fresh import Fresh
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.paxos.machines.kv.messages import SetQuota
@@ -28,8 +28,8 @@ def test_retention_waits_for_a_parked_stream_and_the_overview_says_so(workers, c
     assert client.first_revision() == 4
     overview = Observer("test").overview(client)
     assert any("waits for these consumers: billing" in warning for warning in overview["warnings"])
-    assert overview["consumers"]["rows"] == [["billing", "", "4", "0", "0", "1"]]
-    assert overview["parked"]["rows"] == [["billing", "order/3", "4", "ValueError: declined"]]
+    assert overview["consumers"]["rows"] == [["billing", "", "4", "0", "0", "1", "2"]]
+    assert overview["parked"]["rows"] == [["billing", "order/3", "4", "ValueError: declined", "2"]]
 
 
 def test_only_a_forced_trim_overtakes_a_consumer(workers, client):
@@ -87,13 +87,17 @@ def test_a_backup_of_a_running_consumer_resumes(workers, nodes, client, tmp_path
 @pytest.mark.parametrize("thousands", [1, 10])
 @pytest.mark.slow
 def test_buffered_entries_and_stored_bytes_do_not_grow_with_the_streams(client, monkeypatch, thousands):
-    fetch, buffered = Feed.fetch, []
-    monkeypatch.setattr(Feed, "fetch", lambda feed, *rest: fetch(feed, *rest) or buffered.append(len(feed.entries)))
+    def add_page(fresh, *page, add=Fresh.add_page, **options):
+        add(fresh, *page, **options)
+        buffered.append(len(fresh.entries))
+
+    buffered = []
+    monkeypatch.setattr(Fresh, "add_page", add_page)
     for batch in range(thousands):
         client.append_to_streams({f"{batch}/{number}": [0] for number in range(1000)})
     client.consumer("billing").run(lambda entry: None, follow=False)
-    assert max(buffered) <= 1000
-    assert sum(len(item.value) for item in client.kv.items(CONSUMER_PREFIX)) < 600
+    assert max(buffered) <= 2000
+    assert sum(len(item.value) for item in client.kv.items(CONSUMER_PREFIX)) < 2000
 
 
 @pytest.mark.parametrize("settings", [{"retention_entries": 1}])

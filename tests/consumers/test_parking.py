@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos import RejectedError
-from redpaxos.consumers import ParkedStream, failures, shares
+from redpaxos.consumers import ParkedStream, retries
 from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.consumers.workers import failing
@@ -40,10 +40,10 @@ def test_an_entry_that_ends_its_workers_is_parked(workers, client):
     def die(entry):
         if entry.revision == 7:
             client.kv.delete_prefix(f"{CONSUMER_PREFIX}billing{CLAIMS}")
-            raise SystemExit
+            raise KeyboardInterrupt
 
     for _ in range(3):
-        with pytest.raises(SystemExit):
+        with pytest.raises(KeyboardInterrupt):
             workers.drain(die, attempts=2)
     workers.drain(die, attempts=2)
     assert [parked.revision for parked in workers.status().parked] == [7]
@@ -52,20 +52,13 @@ def test_an_entry_that_ends_its_workers_is_parked(workers, client):
     workers.check(loss_count=1)
 
 
-def test_beyond_the_limit_a_worker_keeps_retrying(workers, monkeypatch, caplog):
-    monkeypatch.setattr(shares, "STRAGGLER_COUNT", 2)
-    workers.append(3)
-    workers.start(failing(1, 2, 3), attempts=1)
-    workers.until(lambda _: "attempt 3 failed for stream 'order/2'" in caplog.text)
-    assert len(workers.status().parked) == 2
-
-
 def test_a_stop_ends_a_pause_and_parks_nothing(workers, monkeypatch, caplog):
-    monkeypatch.setattr(failures, "FIRST_PAUSE_SECONDS", 3600)
+    monkeypatch.setattr(retries, "FIRST_PAUSE_SECONDS", 3600)
     workers.append(3)
     worker = workers.start(failing(2))
     workers.until(lambda _: "attempt 1 failed" in caplog.text)
     workers.stop(worker)
+    assert (workers.status().parked, workers.billing.retry()) == ([], 1)
     workers.drain()
     workers.check()
 

@@ -36,15 +36,6 @@ def test_a_run_after_a_stop_warns_once(workers, caplog, is_async):
     assert caplog.text.count("get a new object from client.consumer()") == 1
 
 
-@both_clients
-def test_concurrency_without_retry_parked_warns(workers, caplog, is_async):
-    for options in ({}, {"concurrency": 2, "retry_parked": 60}, {"concurrency": 2, "fail_fast": True}):
-        run(workers.billing, is_async=is_async, **options)
-    assert "retry_parked" not in caplog.text
-    run(workers.billing, is_async=is_async, concurrency=1)
-    assert caplog.text.count("set retry_parked") == 1
-
-
 @pytest.mark.parametrize(
     ("is_async", "options", "count"),
     [
@@ -81,14 +72,17 @@ def test_asyncio_warns_if_its_options_cannot_affect_a_plain_function(workers, ca
 
 
 @both_clients
-def test_a_worker_warns_of_an_asterisk_only_if_nothing_matches(workers, client, caplog, is_async):
+def test_an_asterisk_is_refused_unless_a_stream_has_it_or_the_consumer_exists(workers, client, caplog, is_async):
     workers.append(3)
+    with pytest.raises(redpaxos.RejectedError, match="use 'order/'"):
+        run(workers.billing, is_async=is_async, prefix="order/*")
+    assert client.consumers() == []
+    client.stream("order/*/1").append(0)
+    run(workers.billing, is_async=is_async, prefix="order/*")
+    assert "wildcard" not in caplog.text
+    client.trim(5)
     run(workers.billing, is_async=is_async, prefix="order/*")
     assert "use 'order/', after `redpaxos consumer del billing`" in caplog.text
-    client.stream("order/*/1").append(0)
-    for _ in range(2):
-        run(workers.billing, is_async=is_async, prefix="order/*")
-    assert caplog.text.count("wildcard") == 1
 
 
 @pytest.mark.parametrize("method", ["log", "entries", "streams"])
@@ -114,14 +108,13 @@ def test_a_follower_warns_of_an_asterisk_before_it_waits(client, caplog):
     ['"order/"', "'order/*'", "`order/`", " order/", "order/\r", "\ufefforder/", "order/\xa0", "\u201corder/\u201d"],
     ids=ascii,
 )
-def test_a_worker_warns_of_stray_characters_only_if_nothing_matches(workers, client, caplog, prefix):
+def test_stray_characters_are_refused_only_if_nothing_matches(workers, client, prefix):
     workers.append(3)
-    run(workers.billing, is_async=False, prefix=prefix)
-    assert f"the prefix {prefix!r} has matched nothing" in caplog.text
-    assert "use 'order/', after `redpaxos consumer del billing`" in caplog.text
+    with pytest.raises(redpaxos.RejectedError, match=r"has matched nothing.*use 'order/'"):
+        run(workers.billing, is_async=False, prefix=prefix)
+    assert client.consumers() == []
     client.stream(f"{prefix}1").append(0)
     run(workers.billing, is_async=False, prefix=prefix)
-    assert caplog.text.count("has matched nothing") == 1
 
 
 @pytest.mark.parametrize("prefix", ["", "order/", "chef's order/", "café/"])

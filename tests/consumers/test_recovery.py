@@ -9,7 +9,6 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos import RejectedError, TrimmedError
-from redpaxos.consumers import failures
 from redpaxos.consumers.keys import ConsumerKeys
 from tests.consumers.workers import failing
 
@@ -109,19 +108,6 @@ def test_an_operator_may_resume_a_stream_while_its_parked_entry_is_called(worker
     workers.until(lambda status: not status.lag)
     workers.stop(worker)
     workers.check()
-
-
-def test_parked_entries_are_retried_while_one_beyond_the_limit_blocks_the_worker(workers, monkeypatch):
-    monkeypatch.setattr("redpaxos.consumers.parking.CROWDED_COUNT", 1)
-    monkeypatch.setattr("redpaxos.consumers.parking._PARKED_BYTES", 1)
-    monkeypatch.setattr(failures, "FIRST_PAUSE_SECONDS", 3600)
-    bad = [1, 2]
-    workers.append(3)
-    workers.start(lambda entry: 1 / (entry.revision not in bad), attempts=1, retry_parked=0.05)
-    workers.until(lambda status: status.blocked)
-    bad.remove(1)
-    workers.until(lambda status: not status.lag)
-    assert parked(workers) == [(2, "ZeroDivisionError")]
 
 
 def test_full_batches_return_for_the_backlog_of_a_resumed_stream(workers):

@@ -50,7 +50,7 @@ def test_a_worker_stores_no_message_for_an_entry_that_has_lost_its_value(workers
 @pytest.mark.parametrize("is_deleted", [False, True])
 def test_the_consumer_may_change_during_an_erasure(workers, client, monkeypatch, caplog, is_deleted):
     def write_second(*arguments):
-        monkeypatch.setattr(ConsumerKeys, "write_record", write)
+        monkeypatch.setattr(ConsumerKeys, "edit_keys", write)
         if is_deleted:
             workers.billing.delete()
         else:
@@ -59,8 +59,8 @@ def test_the_consumer_may_change_during_an_erasure(workers, client, monkeypatch,
 
     workers.append(2)
     workers.drain(quote, attempts=1)
-    write = ConsumerKeys.write_record
-    monkeypatch.setattr(ConsumerKeys, "write_record", write_second)
+    write = ConsumerKeys.edit_keys
+    monkeypatch.setattr(ConsumerKeys, "edit_keys", write_second)
     client.erase([1])
     assert [each.error for status in client.consumers() for each in status.parked] == ([] if is_deleted else [REDACTED])
     assert "until a wipe" not in caplog.text
@@ -75,7 +75,7 @@ def test_a_wipe_removes_the_messages_that_a_trim_or_an_outage_has_left(workers, 
     workers.drain(quote, attempts=1)
     client.trim(2, force=True)
     with monkeypatch.context() as patch:
-        patch.setattr(ConsumerKeys, "write_record", fail)
+        patch.setattr(ConsumerKeys, "edit_keys", fail)
         client.erase([2])
         with pytest.raises(NotDoneError, match="the wipe is incomplete"):
             client.wipe()
@@ -86,15 +86,14 @@ def test_a_wipe_removes_the_messages_that_a_trim_or_an_outage_has_left(workers, 
 
 @pytest.mark.slow
 def test_a_message_that_is_about_to_be_stored_does_not_outlast_a_wipe(workers, client, monkeypatch):
-    def write_late(keys, stored, *rest):
-        if stored.record.parked:
-            monkeypatch.setattr(ConsumerKeys, "write_record", write)
-            client.erase([1])
-            client.wipe()
-        return write(keys, stored, *rest)
+    def write_late(*arguments):
+        monkeypatch.setattr(ConsumerKeys, "write_keys", write)
+        client.erase([1])
+        client.wipe()
+        return write(*arguments)
 
-    write = ConsumerKeys.write_record
-    monkeypatch.setattr(ConsumerKeys, "write_record", write_late)
+    write = ConsumerKeys.write_keys
+    monkeypatch.setattr(ConsumerKeys, "write_keys", write_late)
     workers.append(1)
     workers.drain(quote, attempts=1)
     assert errors(workers) == [REDACTED]

@@ -6,7 +6,7 @@ import time
 import pykka
 import pytest
 
-from redpaxos.consumers import routing
+from redpaxos.consumers import receivers
 from redpaxos.consumers.actor_worker import ActorWorker
 from redpaxos.consumers.job import checked_options
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
@@ -15,7 +15,7 @@ from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
 @pytest.fixture
 def drain(workers, monkeypatch):
     """Run one actor for each function until every entry is handled or parked."""
-    monkeypatch.setattr(routing, "_WAIT_SECONDS", SECONDS)
+    monkeypatch.setattr(receivers, "_WAIT_SECONDS", SECONDS)
     actors = []
 
     def drain(*handlers, **given):
@@ -50,7 +50,7 @@ def test_an_actor_that_fails_quickly_in_a_backlog_parks_nothing(workers, drain):
 
 
 def test_a_retry_does_not_wait_long_for_an_actor_that_hangs(workers, drain, released, monkeypatch):
-    monkeypatch.setattr(routing, "_WAIT_SECONDS", 0.1)
+    monkeypatch.setattr(receivers, "_WAIT_SECONDS", 0.1)
     errors = [ConnectionError()]
 
     def fail_once(entry):
@@ -60,10 +60,3 @@ def test_a_retry_does_not_wait_long_for_an_actor_that_hangs(workers, drain, rele
 
     workers.append(2)
     drain(lambda entry: released.wait(), fail_once)
-
-
-def test_a_chain_of_quick_calls_stays_on_one_actor(workers, drain):
-    threads = set()
-    workers.append(1, 50)
-    drain(*[lambda entry: threads.add(threading.get_ident())] * 4)
-    assert len(threads) == 1

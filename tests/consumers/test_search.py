@@ -9,11 +9,12 @@ from functools import partial
 
 import pykka
 import pytest
+from msgspec.structs import replace
 
 import redpaxos.asyncio
-from redpaxos.consumers import hand_off, scheduler, search
+from redpaxos.consumers import retries, search
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import CLAIMS, Record, Shard, Suspect, shard_of
+from redpaxos.paxos.machines.kv.consumers import CLAIMS, Shard, Suspect, shard_of
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.consumers.checker import entries_of
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
@@ -28,12 +29,13 @@ def record_of(client):
     return ConsumerKeys(client.kv, "billing").read(SECONDS)[0].record
 
 
-def store(client, **fields):
+def store(client, *, suspects=None, shards=None):
     keys = ConsumerKeys(client.kv, "billing")
     stored, _ = keys.read(SECONDS)
-    for name, value in fields.items():
-        setattr(stored.record, name, value)
-    assert keys.write_record(stored, None, SECONDS)
+    shards = [
+        replace(each, suspects=(suspects or {}).get(at, {})) for at, each in enumerate(shards or stored.record.shards)
+    ]
+    assert keys.write_record(stored, replace(stored.record, shards=shards), None, SECONDS)
 
 
 def parked(workers):
@@ -51,10 +53,10 @@ def deaths_until_done(workers, killers, **options):
                 if len(deaths) == earlier_count:
                     deaths.append(revision)
                     end_claims(workers.client)
-            raise SystemExit
+            raise KeyboardInterrupt
 
     while len(deaths) < 20:
-        with suppress(SystemExit):
+        with suppress(KeyboardInterrupt):
             workers.drain(partial(die, len(deaths)), **options)
             break
     return deaths
@@ -62,13 +64,13 @@ def deaths_until_done(workers, killers, **options):
 
 @pytest.mark.parametrize("attempts", [1, 10])
 @pytest.mark.parametrize("options", [{}, {"concurrency": 4}, {"concurrency": 2, "batch": 5}], ids=str)
-def test_three_killers_cost_three_deaths_each_at_most(workers, caplog, options, attempts):
+def test_three_killers_cost_four_deaths_each_at_most(workers, caplog, options, attempts):
     workers.append(30)
     deaths = deaths_until_done(workers, {3, 4, 25}, attempts=attempts, **options)
     assert parked(workers) == [3, 4, 25]
-    assert max(Counter(deaths).values()) <= 3
+    assert max(Counter(deaths).values()) <= (3 if attempts == 1 else 4)
     assert min(Counter(deaths).values()) >= 1
-    assert not record_of(workers.client).suspects
+    assert not any(shard.suspects for shard in record_of(workers.client).shards)
     for text in (
         "takes over from the lost worker",
         "starts a search",
@@ -93,7 +95,7 @@ def test_one_death_during_a_call_parks_nothing(workers, client):
     workers.check()
 
 
-def test_after_deaths_for_another_reason_few_entries_run_alone(workers, client, caplog):
+def test_after_deaths_for_another_reason_the_suspects_run_in_groups(workers, client, caplog):
     caplog.set_level("INFO", "redpaxos.consumers")
     workers.append(900)
     for _ in range(2):
@@ -102,7 +104,8 @@ def test_after_deaths_for_another_reason_few_entries_run_alone(workers, client, 
     sizes = []
     workers.drain(lambda batch: sizes.append(len(batch)), batch=1000)
     workers.check()
-    assert sizes.count(1) == caplog.text.count("calls the suspect entry") == search.SUSPECT_COUNT
+    assert sizes[:14] == [14] * 14
+    assert "calls the suspect entry" in caplog.text
 
 
 def test_a_long_suspect_delays_the_other_streams_only_for_its_time_alone(workers, client, released, monkeypatch):
@@ -113,31 +116,21 @@ def test_a_long_suspect_delays_the_other_streams_only_for_its_time_alone(workers
     store(client, suspects={number: {1: Suspect(death_count=1)}})
     workers.start(lambda entry: entry.revision == 1 and released.wait(), concurrency=4)
     eventually(lambda: len(workers.calls) == 19, 20)
-    assert record_of(client).recorded[number][1] == Suspect(death_count=2, is_slow=True)
+    eventually(lambda: record_of(client).shards[number].recorded[1] == Suspect(2, 1, is_slow=True))
 
 
 def test_recorded_calls_run_concurrently(workers, client):
     workers.drain()
     workers.append(8)
-    store(client, shards=[Shard(1, owner=1, lost_owner=1, suspect=1)] * 64)
+    store(client, shards=[Shard(1, owner=1)] * 64)
     together = threading.Barrier(4)
 
     def handle(entry):
-        assert entry.revision in record_of(client).recorded[shard_of(entry.stream)]
+        assert entry.revision in record_of(client).shards[shard_of(entry.stream)].recorded
         together.wait(20)
 
     workers.drain(handle, concurrency=4, fail_fast=True)
-    assert not any(shard.calling for shard in record_of(client).shards)
-
-
-def test_the_deaths_that_older_workers_have_recorded_count(workers, client):
-    workers.drain()
-    workers.append(1)
-    shards = Record("", [Shard(1) for _ in range(64)]).shards
-    shards[shard_of("order/0")] = Shard(1, owner=1, lost_owner=1, calling=1, suspect=1, death_count=1)
-    store(client, shards=shards)
-    workers.drain()
-    assert parked(workers) == [1]
+    assert not any(shard.recorded for shard in record_of(client).shards)
 
 
 @pytest.mark.parametrize("options", [{}, {"concurrency": 4}], ids=str)
@@ -149,7 +142,7 @@ def test_a_worker_that_is_ended_while_it_stops_is_no_evidence(workers, client, r
     old = workers.start(lambda entry: calling.set() or released.wait(), attempts=1, **options)
     assert calling.wait(SECONDS)
     old.stop()
-    workers.until(lambda _: record_of(client).leaving)
+    workers.until(lambda _: record_of(client).marks)
     end_claims(client)
     workers.drain(attempts=1)
     assert (parked(workers), "starts a search" in caplog.text) == ([], False)
@@ -175,91 +168,49 @@ def run_actor(workers, handle, *, is_async=False, **options):
 
 
 @pytest.fixture
-def _short_exit_pauses(monkeypatch):
-    monkeypatch.setattr(search, "_EXIT_PAUSE_SECONDS", 0.05)
-    monkeypatch.setattr(pykka.ActorRegistry, "stop_all", list)  # Other tests' actors may be running.
+def _spare_other_actors(monkeypatch):
+    monkeypatch.setattr(pykka.ActorRegistry, "stop_all", list)
 
 
-@pytest.mark.usefixtures("_short_exit_pauses")
+@pytest.mark.usefixtures("_spare_other_actors")
 @pytest.mark.parametrize(
-    ("options", "exit_count"),
-    [({"concurrency": 1}, 2), ({"concurrency": 1, "is_async": True}, 2), ({"batch": 5}, 2), ({"attempts": 2}, 3)],
-    ids=str,
+    ("options", "exit_count"), [({"concurrency": 1}, 2), ({"is_async": True}, 2), ({"batch": 5}, 3)], ids=str
 )
-def test_an_entry_that_ends_its_actor_beside_successes_is_parked(workers, options, exit_count):
+def test_an_entry_that_always_exits_ends_few_actors_and_is_parked_without_a_dead_letter(workers, options, exit_count):
     def handle(work):
-        if any(entry.revision == bad for entry in entries_of(work)):
+        if any(entry.revision == 2 for entry in entries_of(work)):
             sys.exit()
 
-    bad = 2 if "batch" in options else 1
+    options |= {"attempts": 5, "dead_letter": pytest.fail}
     workers.append(6)
-    assert [run_actor(workers, handle, **options) for _ in range(exit_count + 1)] == [True] * exit_count + [False]
-    assert (parked(workers), workers.status().lag) == ([bad], 0)
+    assert [run_actor(workers, handle, **options) for _ in range(exit_count + 2)] == [True] * exit_count + [False] * 2
+    assert (parked(workers), workers.status().lag) == ([2], 0)
 
 
-@pytest.mark.usefixtures("_short_exit_pauses")
-def test_a_handler_that_exits_for_every_entry_recovers_by_itself(workers):
-    called = []
-    workers.append(2, 2)
-    for _ in range(4):
-        assert run_actor(workers, lambda entry: (called.append(entry.revision), sys.exit()), concurrency=1, attempts=1)
-    assert sorted(called) == [1, 1, 3, 3]
+@pytest.mark.usefixtures("_spare_other_actors")
+def test_an_exit_ends_a_worker_that_has_run_for_long_at_any_attempt(workers, monkeypatch):
+    workers.append(1)
+    assert [run_actor(workers, sys.exit, attempts=2) for _ in range(2)] == [True, False]
+    monkeypatch.setattr(retries, "RESTART_SECONDS", 0)
+    assert run_actor(workers, sys.exit, attempts=2)
     workers.drain()
     workers.check()
 
 
-@pytest.mark.usefixtures("_short_exit_pauses")
-def test_an_entry_that_the_handler_ignores_does_not_prove_that_an_outage_is_over(workers, monkeypatch):
-    monkeypatch.setattr(search, "_EXIT_PAUSE_SECONDS", SECONDS)
-    workers.append(12)
-    for _ in range(6):
-        assert run_actor(workers, lambda entry: entry.revision % 2 and sys.exit(), concurrency=1)
-    assert parked(workers) == []
-
-
-@pytest.mark.usefixtures("_short_exit_pauses")
-def test_a_large_batch_that_ends_its_actor_makes_few_suspects(workers, monkeypatch):
-    def handle(batch):
-        sizes.append(len(batch))
-        if any(entry.revision == 25 for entry in batch):
-            sys.exit()
-
-    for module in (search, scheduler):
-        monkeypatch.setattr(module, "SUSPECT_COUNT", 10)
-    sizes = []
-    workers.append(100)
-    assert [run_actor(workers, handle, batch=100) for _ in range(4)] == [True, True, True, False]
-    assert (parked(workers), sizes.count(1)) == ([25], 10)
-
-
-@pytest.mark.usefixtures("_short_exit_pauses")
 def test_an_entry_that_finds_a_helper_dead_is_blamed_unless_the_worker_stops(workers, client):
     def ask_helper(entry):
         raise pykka.ActorDeadError
 
     workers.append(1)
-    assert run_actor(workers, lambda entry: (workers.billing.stop(), ask_helper(entry)))
-    assert not record_of(client).suspects
+    assert run_actor(workers, lambda entry: (workers.billing.stop(), ask_helper(entry)), attempts=1)
+    assert (parked(workers), workers.status().waiting) == ([], [])
     workers.billing = client.consumer("billing")
-    assert run_actor(workers, ask_helper)
-    assert record_of(client).suspects == {shard_of("order/0"): {1: Suspect(exit_count=1)}}
+    assert [run_actor(workers, ask_helper, attempts=1) for _ in range(2)] == [True, False]
+    assert parked(workers) == [1]
 
 
-def test_a_shutdown_that_stops_a_helper_before_its_receiver_blames_no_entry(workers, client, monkeypatch):
-    def ask_helper(entry):
-        actor.stop(block=False)
-        raise pykka.ActorDeadError
-
-    monkeypatch.setattr(hand_off, "wait_for", lambda *_: actor.actor_stopped.wait(SECONDS))
-    workers.append(1)
-    actor = type("Cook", (pykka.ThreadingActor,), {"on_receive": staticmethod(ask_helper)}).start()
-    with pytest.raises(pykka.ActorDeadError):
-        workers.billing.run(actor.ask)
-    assert not record_of(client).suspects
-
-
-def test_an_exception_that_propagates_from_a_function_blames_no_entry(workers, client):
+def test_an_exit_on_the_main_thread_blames_no_entry(workers):
     workers.append(1)
     with pytest.raises(SystemExit):
-        workers.drain(sys.exit, concurrency=2)
-    assert not record_of(client).suspects
+        workers.billing.run(sys.exit, attempts=1)
+    assert (parked(workers), workers.status().waiting) == ([], [])

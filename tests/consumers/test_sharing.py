@@ -62,7 +62,7 @@ def test_32_slow_workers_all_get_an_equal_share_and_commit_without_conflicts(wor
 
 
 def test_a_call_that_outlasts_the_ttl_keeps_its_shards_and_is_logged(workers, monkeypatch, caplog):
-    monkeypatch.setattr("redpaxos.consumers.worker.SLOW_CALL_SECONDS", 0.2)
+    monkeypatch.setattr("redpaxos.consumers.clock.SLOW_CALL_SECONDS", 0.2)
     workers.append(1)
     workers.drain(lambda entry: time.sleep(3.5), ttl=3)
     workers.check()
@@ -122,12 +122,12 @@ def test_closing_the_client_ends_the_run_with_an_error(workers, nodes):
 def test_commits_with_an_unknown_outcome_lose_and_repeat_nothing(workers, monkeypatch, is_executed):
     execute, writes = ConsumerKeys._execute, []  # noqa: SLF001
 
-    def unreliable(keys, stored, claim, *rest):
+    def unreliable(keys, conditions, operations, claim, timeout):
         writes.append(claim)
-        if claim is None or len(writes) % 2 == 0:
-            return execute(keys, stored, claim, *rest)
+        if claim is None or len(writes) % 5:
+            return execute(keys, conditions, operations, claim, timeout)
         if is_executed:
-            execute(keys, stored, claim, *rest)
+            execute(keys, conditions, operations, claim, timeout)
         raise OutcomeUnknownError("lost", "")
 
     monkeypatch.setattr(ConsumerKeys, "_execute", unreliable)

@@ -1,76 +1,137 @@
-"""Nodes read a consumer's position from its record and its workers' progress."""
+"""Nodes read a consumer's position from its record and its workers' progress, in the present form or the old one."""
 
+from msgspec.structs import replace
+
+from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.kv.consumers import (
     CLAIMS,
+    EDITS,
     PROGRESS,
     RECORD,
-    Progress,
+    Failure,
+    Marks,
     Record,
     Shard,
     Straggler,
+    Summary,
     Suspect,
+    Tally,
+    job_name,
     shard_of,
 )
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.paxos.machines.kv.messages import Put, encode
-from tests.paxos.machines.kv.stores import new_store
+from redpaxos.paxos.machines.kv.old_consumers import (
+    OLD_PROGRESS,
+    OLD_RECORD,
+    OldProgress,
+    OldRecord,
+    OldShard,
+    OldStraggler,
+    OldSuspect,
+    converted,
+    with_changes,
+)
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.values import Entry
+
+RECORD_AT_10 = Record("", [Shard(10, owner=7)] * 64)
 
 
-def record_of(**stragglers):
-    return Record("", [Shard(10, owner=7) for _ in range(64)], stragglers)
+def old_record(**stragglers):
+    return OldRecord("", [OldShard(10, owner=7) for _ in range(64)], stragglers)
 
 
-def progress(position, owner=7, shards=range(64), streams=""):
-    return Progress(owner, position, frozenset(shards), frozenset(streams), {})
+def old_progress(position, owner=7, shards=range(64), streams=""):
+    return OldProgress(owner, position, frozenset(shards), frozenset(streams), {})
 
 
-def test_the_hash_never_changes():
-    assert [shard_of(name) for name in ("", "a", "123456789")] == [0, 3, 38]
+def consumers_of(keys):
+    store = KeyValue()
+    for key, value in keys.items():
+        store.execute(encode(Put(CONSUMER_PREFIX + key, value if isinstance(value, bytes) else encode(value))))
+    return store.consumers()
 
 
-def test_progress_moves_only_forward_and_only_what_its_worker_has_read():
-    record = record_of(a=Straggler(3))
-    for each in (progress(20, owner=8, streams="a"), progress(5), progress(30, shards=[1])):
+def test_the_shards_of_streams_and_jobs_never_change():
+    assert [RECORD_AT_10.shard_of(name) for name in ("", "a", "123456789")] == [0, 3, 38]
+    unordered = replace(RECORD_AT_10, is_unordered=True)
+    name = job_name(Entry(65, 1, Ballot(1, "n1"), "", b"0", stream="a/b"))
+    assert (unordered.shard_of(name), unordered.stream_of(name), RECORD_AT_10.stream_of(name)) == (1, "a/b", "65/a/b")
+
+
+def test_parked_streams_long_pauses_and_a_seek_hold_the_log_but_are_no_lag():
+    parked, waiting = Straggler(2, 9, 4, Failure(1, "failed")), Straggler(3, 3, 1, Failure(1, is_long=True))
+    record = replace(RECORD_AT_10, unsaved={"a": parked, "b": waiting})
+    assert (record.next_revision, record.lag(20), record.lag(1), replace(record, hold=1).next_revision) == (2, 10, 0, 1)
+    tally = Tally([parked, waiting, Straggler(5, 5), Straggler(5, 5)])
+    assert tally.summary() == Summary(4, 2, 5, 1, 3)
+    tally.add(parked, -1)
+    assert tally.summary() == Summary(3, 3, 5, 0, 0)
+
+
+def test_a_store_lists_its_readable_consumers_with_the_progress_of_their_owners():
+    marks = {1: Marks(is_blocked=True), 7: Marks(is_blocked=True)}
+    (found,) = consumers_of(
+        {
+            f"a{CLAIMS}1": b"host:1",
+            f"a{EDITS}": ["x"],
+            f"a{PROGRESS}6": {0: Shard(20, 6)},
+            f"a{PROGRESS}7": dict.fromkeys(range(64), Shard(15, 7)),
+            f"a{PROGRESS}8": b"\xc1",
+            f"a{RECORD}": replace(RECORD_AT_10, marks=marks),
+            f"b{RECORD}": Record("", []),
+            "~/a/00/x": Straggler(1, 1),
+        }
+    )
+    assert (found.name, found.record.position, found.workers, found.progress) == ("a", 15, {1: "host:1"}, {7: 4})
+    assert (found.blocked_count, found.edit_count, found.last_edit, found.old) == (1, 1, ["x"], None)
+
+
+def test_a_store_converts_an_old_consumer():
+    keys = {f"a{OLD_PROGRESS}7": old_progress(15), f"a{OLD_PROGRESS}8": b"\xc1", f"a{OLD_RECORD}": old_record()}
+    (found,) = consumers_of(keys)
+    assert (found.record.position, found.progress, found.old.shards[0].position) == (15, {7: 1}, 15)
+
+
+def test_old_progress_moves_only_forward_and_only_what_its_worker_has_read():
+    record = old_record(a=OldStraggler(3))
+    for each in (old_progress(20, owner=8, streams="a"), old_progress(5), old_progress(30, shards=[1])):
         record.advance(each)
     assert [shard.position for shard in record.shards] == [10, 30] + [10] * 62
-    assert record.position == 3
+    assert converted(record).position == 3
 
 
-def test_a_resumed_stream_rejoins_its_shard_and_a_parked_one_stays():
-    record = record_of(a=Straggler(3), b=Straggler(2, "failed"))
-    record.advance(progress(6, streams="ab"))
-    assert (record.next_revision, record.lag(20), record.lag(1)) == (2, 14, 0)
-    record.advance(progress(12, streams="ab"))
-    assert record.stragglers == record.parked == {"b": Straggler(2, "failed")}
+def test_an_old_resumed_stream_rejoins_its_shard_and_a_parked_one_stays():
+    record = old_record(a=OldStraggler(3), b=OldStraggler(2, "failed"))
+    record.advance(old_progress(6, streams="ab"))
+    assert (converted(record).next_revision, converted(record).lag(20)) == (2, 14)
+    record.advance(old_progress(12, streams="ab"))
+    assert converted(record).unsaved == {"b": Straggler(2, 11, failure=Failure(1, "failed"))}
 
 
-def test_a_store_lists_its_readable_consumers():
-    store = new_store()
-    keys = {
-        f"a{CLAIMS}1": b"host:1",
-        f"a{PROGRESS}7": encode(progress(15)),
-        f"a{PROGRESS}8": b"\xc1",
-        f"a{RECORD}": encode(record_of()),
-        f"b{RECORD}": encode(Record("", [])),
-    }
-    for key, value in keys.items():
-        store.execute(encode(Put(CONSUMER_PREFIX + key, value)))
-    (found,) = store.consumers()
-    assert (found.name, found.record.position, found.workers, found.progress_owners) == ("a", 15, {1: "host:1"}, {7})
-
-
-def test_only_a_present_worker_counts_as_blocked():
-    record = record_of()
-    record.blocked = [1, 7]
-    store = new_store()
-    store.execute(encode(Put(f"{CONSUMER_PREFIX}a{CLAIMS}1", b"host:1")))
-    store.execute(encode(Put(f"{CONSUMER_PREFIX}a{RECORD}", encode(record))))
-    assert [each.blocked_count for each in store.consumers()] == [1]
-
-
-def test_progress_replaces_the_recorded_calls_of_its_own_shards():
-    record = record_of()
+def test_old_progress_replaces_the_recorded_calls_of_its_own_shards():
+    record = old_record()
     record.shards[2].owner = 8
-    record.recorded = {1: {11: Suspect(1)}, 2: {12: Suspect(1)}}
-    record.advance(Progress(7, 10, frozenset(range(64)), frozenset(), {}, {0: {10: Suspect(2)}, 2: {13: Suspect(1)}}))
-    assert record.recorded == {0: {10: Suspect(2)}, 2: {12: Suspect(1)}}
+    record.recorded = {1: {11: OldSuspect(1)}, 2: {12: OldSuspect(1)}}
+    record.advance(replace(old_progress(10), recorded={0: {10: OldSuspect(2)}, 2: {13: OldSuspect(1)}}))
+    assert [shard.recorded for shard in converted(record).shards[:3]] == [{10: Suspect(2)}, {}, {12: Suspect(1)}]
+
+
+def test_old_killers_abandoned_calls_and_deaths_keep_their_meaning():
+    record = old_record(
+        a=OldStraggler(3, "workers lost while handling this entry: 3"), b=OldStraggler(4, "AbandonedCallError: the")
+    )
+    record.shards[0] = OldShard(10, owner=7, lost_owner=1, calling=11, suspect=11, death_count=1)
+    record.suspects = {shard_of("a"): {12: OldSuspect(exit_count=1), 13: OldSuspect(2, 1)}}
+    new = converted(record)
+    assert (new.unsaved["a"].failure.is_final, new.unsaved["b"].failure.is_abandoned) == (True, True)
+    assert new.shards[0] == Shard(10, 7, is_lost=True, recorded={11: Suspect(2, 2)}, suspects={11: Suspect(1, 1)})
+    assert new.shards[shard_of("a")].suspects == {13: Suspect(2, 1)}
+
+
+def test_an_operators_changes_go_back_into_the_old_form():
+    old = old_record(a=OldStraggler(3, "failed"))
+    for hold in (0, 2):
+        changed = replace(converted(old), unsaved={"a": Straggler(4, 9)}, hold=hold)
+        assert converted(with_changes(old, changed)) == changed

@@ -1,0 +1,182 @@
+"""The schedule alone, without a thread or a clock."""
+
+import sys
+from contextlib import suppress
+
+import pytest
+
+from redpaxos import GiveUp, Retry
+from redpaxos.consumers import schedule as module
+from redpaxos.consumers import shares
+from redpaxos.consumers.backlog import State
+from redpaxos.consumers.job import checked_options
+from redpaxos.consumers.schedule import Schedule
+from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard, Straggler, Suspect, shard_of
+from redpaxos.paxos.values import ERASED, Entry
+
+EPOCH = 1000.0
+
+
+class Bench:
+    """A schedule that owns all shards of a log with one entry for each name in `streams`."""
+
+    def __init__(self, streams, suspects=(), **given):
+        self.log = [Entry(at, at, Ballot(1, "n1"), "", b"0", stream=name) for at, name in enumerate(streams, 1)]
+        self.schedule = Schedule(checked_options(follow=True, can_interrupt=False, **given), EPOCH)
+        self.now = 0.0
+        shards = [Shard(1, 7, suspects={}) for _ in range(SHARD_COUNT)]
+        for revision, suspect in dict(suspects).items():
+            shards[shard_of(streams[revision - 1])].suspects[revision] = suspect
+        self.record = Record("", shards)
+        shares.adopt(self.schedule, self.record, 7, {}, self.now)
+        self.schedule.fresh.add_page(self.log, len(self.log) + 1, is_at_end=True)
+
+    def start(self):
+        schedule = self.schedule
+        schedule.wake(self.now)
+        while schedule.needs_read(self.now):
+            read = schedule.next_read()
+            schedule.add_read(read, self.log[read.start - 1 : read.end - 1], read.end)
+        entry = schedule.peek(self.now)
+        return entry and schedule.start(entry, self.now)
+
+    def drain(self, errors=()):
+        """Make calls until none can start, and return their revisions."""
+        revisions = []
+        while call := self.start():
+            revisions += [entry.revision for entry in call.entries]
+            error = next(filter(None, (dict(errors).get(entry.revision) for entry in call.entries)), None)
+            self.schedule.fail(call, error, self.now) if error else self.schedule.succeed(call, self.now)
+            self.schedule.uncommitted_count = 0
+            self.schedule.changed.clear()
+        return revisions
+
+    def state(self, name):
+        return self.schedule.backlogs[name].state
+
+    def positions(self):
+        """Return the position of each stream that a commit would store."""
+        shards = shares.own_shards(self.schedule, self.record, 10**6, self.now)
+        keys = {name: each for name, each in shares.take_changes(self.schedule).items() if each}
+        own = {name: each for shard in shards.values() for name, each in shard.stragglers.items()} | keys
+        return {each.stream: own.get(each.stream, shards[shard_of(each.stream)]).position for each in self.log}
+
+
+@pytest.mark.parametrize(("concurrency", "first", "later"), [(None, [1], [1, 2, 3]), (1, [1, 2], [1, 3])])
+def test_a_short_pause_delays_other_streams_only_without_concurrency(concurrency, first, later):
+    bench = Bench("aba", concurrency=concurrency)
+    assert (bench.drain({1: KeyError()}), bench.state("a")) == (first, State.PAUSED)
+    bench.now = 1
+    assert (bench.drain(), bench.schedule.backlogs) == (later, {})
+
+
+def test_a_long_pause_keeps_its_stream_in_order_and_lets_others_pass():
+    bench = Bench("aba")
+    assert bench.drain({1: Retry(after=31)}) == [1, 2]
+    bench.now = 30.9
+    assert (bench.drain(), bench.schedule.wake_time(bench.now)) == ([], 31)
+    bench.now = 31
+    assert bench.start().attempt == 2
+
+
+@pytest.mark.parametrize(("error", "retried"), [(KeyError(), [1, 2]), (ExceptionGroup("", [GiveUp()]), [])])
+def test_a_parked_stream_counts_its_backlog_and_is_retried_unless_it_has_given_up(error, retried):
+    bench = Bench("aa", attempts=1)
+    assert (bench.drain({1: error}), bench.state("a")) == ([1], State.PARKED)
+    assert bench.schedule.backlogs["a"].straggler().behind_count == 1
+    bench.now = 60
+    assert bench.drain() == retried
+
+
+def test_an_erased_entry_becomes_no_dead_letter():
+    bench = Bench("aa", attempts=1, dead_letter=print)
+    bench.schedule.fail(bench.start(), KeyError(), 0)
+    bench.log[0] = Entry(1, 1, Ballot(1, "n1"), "", ERASED, stream="a")
+    assert bench.drain() == [2]
+
+
+def test_a_stream_that_exceeds_the_cache_is_passed_and_read_again_in_order(monkeypatch):
+    monkeypatch.setattr(module, "WAITING_BYTES", 8000)
+    bench = Bench("a" * 900 + "b", concurrency=2)
+    first, other = bench.start(), bench.start()
+    assert (other.entries[0].stream, len(bench.schedule.backlogs["a"].entries)) == ("b", 5)
+    bench.schedule.succeed(first, 0)
+    assert bench.drain() == list(range(2, 901))
+
+
+def test_a_failed_batch_is_repeated_one_by_one_in_log_order():
+    bench = Bench("abbacab", batch=5)
+    bench.schedule.fail(bench.start(), KeyError(), 0)
+    sizes = []
+    while call := bench.start():
+        sizes.append([entry.revision for entry in call.entries])
+        bench.schedule.succeed(call, 0)
+    assert sizes == [[1], [2], [3], [4], [5], [6, 7]]
+
+
+def test_a_skip_during_a_retry_waits_for_that_call():
+    bench = Bench("aa", attempts=1, concurrency=2)
+    bench.drain({1: KeyError()})
+    parked = bench.schedule.backlogs["a"].straggler()
+    bench.now = 60
+    call = bench.start()
+    bench.schedule.adopt_edit("a", parked, Straggler(2, 2), bench.now)
+    assert (bench.start(), bench.state("a")) == (None, State.OCCUPIED)
+    bench.schedule.fail(call, KeyError(), bench.now)
+    assert bench.drain() == [2]
+
+
+def test_the_pause_of_a_hanging_entry_doubles_each_time_that_its_worker_ends_first():
+    bench = Bench("a", time_limit=1)
+    for seconds in (60, 120, 240):
+        bench.schedule.abandon(bench.start(), bench.now)
+        bench.schedule.sweep(bench.now)
+        assert bench.state("a") is State.HELD
+        bench.schedule.set_hung(set())
+        bench.schedule.sweep(bench.now)
+        bench.now += seconds
+        assert bench.schedule.wake_time(bench.now) == bench.now
+
+
+def test_suspects_run_in_groups_and_those_of_a_dead_group_run_alone():
+    for suspect, count in ((Suspect(1), 4), (Suspect(2), 1)):
+        bench = Bench("abcdefghijklmnop", dict.fromkeys(range(1, 17), suspect), concurrency=16)
+        assert len(list(iter(bench.start, None))) == count
+
+
+def test_an_unordered_schedule_parks_single_entries():
+    bench = Bench("aaa", unordered=True, attempts=1)
+    assert (bench.drain({2: KeyError()}), list(bench.schedule.backlogs)) == ([1, 2, 3], ["2/a"])
+
+
+@pytest.mark.parametrize("options", [{}, {"concurrency": 2}, {"batch": 3}], ids=str)
+def test_ctrl_c_at_any_line_leaves_no_position_beyond_an_unhandled_entry(options):
+    def run(bench, done):
+        schedule, call = bench.schedule, None
+        while call := call or ((entry := schedule.peek(0)) and schedule.start(entry, 0)):
+            if any(entry.revision == 4 for entry in call.entries):
+                schedule.fail(call, KeyError(), 0)
+                call = None
+                continue
+            done.update(call.entries)
+            call = schedule.follow(call, 0) or schedule.succeed(call, 0)
+
+    def trace(frame, event, _):
+        nonlocal left_count
+        left_count -= event == "line" and frame.f_globals["__name__"].startswith("redpaxos.consumers")
+        if left_count < 0:
+            raise KeyboardInterrupt
+        return trace
+
+    left_count, line_count, tracer = -1, 0, sys.gettrace()
+    while left_count < 0:
+        bench, done = Bench("abacca", attempts=1, **options), set()
+        line_count += 1
+        left_count = line_count
+        with suppress(KeyboardInterrupt):
+            sys.settrace(trace)
+            run(bench, done)
+        sys.settrace(tracer)
+        positions = bench.positions()
+        assert [each for each in bench.log if each.revision < positions[each.stream] and each not in done] == []
