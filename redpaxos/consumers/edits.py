@@ -44,7 +44,7 @@ def edit_streams(
 def resumed(straggler: Straggler, position: int) -> Straggler:
     """Return a stream without its failure, at its own position or a later one."""
     count = straggler.count if position == straggler.position else straggler.behind_count
-    return replace(straggler, position=position, count=count, failure=None)
+    return replace(straggler, position=position, count=count, failure=None, single_end=0)
 
 
 def _edit_keys(keys: ConsumerKeys, record: Record, edit: Edit, found: Iterator[StreamKey], timeout: float) -> list[str]:

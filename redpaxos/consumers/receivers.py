@@ -8,6 +8,7 @@ import inspect
 import math
 import threading
 from collections.abc import Callable, Sequence
+from contextvars import copy_context
 from functools import partial
 from time import monotonic
 from types import FunctionType, MethodType
@@ -63,6 +64,7 @@ class Receiver(Handler):
         self.has_exited = False  # Whether a call has ended the actor, which Pykka is about to stop.
         self.call: Call | None = None  # Its present call.
         self._peers = peers
+        self._context = copy_context()  # The filters of a program's log may need its variables.
         self._is_ailing = False  # Whether its last call has failed.
         self._instance: Any = None  # The actor itself. It stays None if entries must pass the actor's own ask().
         self._turn = threading.Lock()  # While the actor is busy, no other thread takes a call that would only queue up.
@@ -243,7 +245,7 @@ class Receiver(Handler):
         if ends_actor := is_exit and (not self.is_blamed(error) or self.dispatcher.must_exit(call)):
             self.has_exited = True
             self.dispatcher.fail(unanswered_by(self.actor))
-        self.fail(call, error)
+        self._context.copy().run(self.fail, call, error)
         if ends_actor:
             raise error
 

@@ -28,7 +28,7 @@ def test_an_erasure_removes_only_its_own_messages_and_leaves_the_streams_parked(
     assert errors(workers) == [REDACTED, REDACTED, "ValueError: twelve"]
     workers.billing.skip(3)
     assert workers.billing.retry("ann") == 1
-    workers.drain()
+    workers.drain(retry_parked=None)
     assert [(call.stream, call.version) for call in workers.calls] == [("ann", 2)]
 
 
