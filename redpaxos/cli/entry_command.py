@@ -10,9 +10,10 @@ from contextlib import suppress
 from redpaxos.cli import guardian
 from redpaxos.cli.child_process import die_with
 from redpaxos.consumers.backlog import Call
+from redpaxos.consumers.calling import Handler
 from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.failures import CommandError
-from redpaxos.consumers.handlers import Handler, UnusableHandlerError
+from redpaxos.consumers.handlers import UnusableHandlerError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.published.announcements import chosen_text
 from redpaxos.paxos.values import Entry

@@ -84,6 +84,7 @@ class Call(Struct, eq=False):
     is_late: bool = False  # Whether it is a retry, or for a stream that catches up.
     is_recorded: bool = False  # Whether it must be committed before it begins.
     is_abandoned: bool = False
+    borrowed_count: int = 0  # How many of its last entries are still fresh, and have no backlogs yet.
 
 
 class Queue(Generic[Rank]):

@@ -48,7 +48,7 @@ def resumed(straggler: Straggler, position: int) -> Straggler:
 
 
 def _edit_keys(keys: ConsumerKeys, record: Record, edit: Edit, found: Iterator[StreamKey], timeout: float) -> list[str]:
-    changed = []
+    changed: list[str] = []
     while page := list(islice(found, BATCH_COUNT)):
         budget = TimeBudget(timeout)
         batches = [page]

@@ -18,11 +18,11 @@ import pykka
 from pykka.messages import ProxyCall, ProxyGetAttr, ProxySetAttr
 
 from redpaxos.consumers.backlog import Call
+from redpaxos.consumers.calling import Handler
 from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.failures import log
 from redpaxos.consumers.handlers import (
     ActorAnswer,
-    Handler,
     Raised,
     UnusableHandlerError,
     is_fatal,

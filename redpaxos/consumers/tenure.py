@@ -152,7 +152,7 @@ class Tenure:
             own = shares.own_shards(schedule, record, room_bytes, monotonic())
             record = replace(record, shards=[own.get(number, shard) for number, shard in enumerate(record.shards)])
             record = shares.with_marks(record, token, self._marks(stored, is_stopping=is_stopping), stored.workers)
-            record = shares.rebalanced(record, token, stored.workers, shares.busy_shards(schedule))
+            record = shares.rebalanced(record, token, stored.workers, schedule)
             if not own.keys() <= shares.shards_of(record, token):
                 dispatcher.pause()  # No call may start for a shard that is being released.
             schedule.changed.update(self._mirror.unsaved)

@@ -9,7 +9,7 @@ import pytest
 
 import redpaxos
 from redpaxos.actors import Acceptor, Learner, Proposer
-from redpaxos.rpc.log_reader import LogReader
+from redpaxos.rpc.thread import ClientThread
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
 from tests.helpers.cluster import eventually
 
@@ -66,13 +66,13 @@ def test_the_next_learner_resumes_and_the_decree_is_not_delivered(network, propo
 
 def test_a_worker_waits_for_its_cluster_and_warns_once(network, monkeypatch, caplog):
     attempts = []
-    confirmed = LogReader.confirmed
+    require_release = ClientThread.require_release
 
-    def impatient(reader, request, node, timeout, **options):
-        attempts.append(request)
-        return confirmed(reader, request, node, 0.01 if len(attempts) < 4 else timeout, **options)
+    def impatient(thread, release, what, timeout):
+        attempts.append(what)
+        require_release(thread, release, what, 0.01 if len(attempts) < 4 else timeout)
 
-    monkeypatch.setattr(LogReader, "confirmed", impatient)
+    monkeypatch.setattr(ClientThread, "require_release", impatient)
     got = SimpleQueue()
     Learner.start(network, 1, [1]).consume("books", Calls.start(got.put), batch=10)
     eventually(lambda: len(attempts) >= 4)

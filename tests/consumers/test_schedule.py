@@ -115,6 +115,16 @@ def test_a_failed_batch_is_repeated_one_by_one_in_log_order():
     assert sizes == [[1], [2], [3], [4], [5], [6, 7]]
 
 
+def test_a_batch_that_runs_while_the_shards_change_is_neither_passed_nor_repeated():
+    bench = Bench("abab", batch=3)
+    call = bench.start()
+    bench.schedule.assign(range(SHARD_COUNT), {}, 0)
+    assert bench.positions() == {"a": 1, "b": 2}
+    bench.schedule.fresh.add_page(bench.log[3:], 5, is_at_end=True)
+    bench.schedule.succeed(call, 0)
+    assert bench.drain() == [4]
+
+
 def test_a_skip_during_a_retry_waits_for_that_call():
     bench = Bench("aa", attempts=1, concurrency=2)
     bench.drain({1: KeyError()})

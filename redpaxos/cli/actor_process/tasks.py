@@ -12,7 +12,8 @@ from typing import Any
 from redpaxos.cli.actor_process.asyncio_thread import AsyncioThread
 from redpaxos.cli.actor_process.handlers import is_async, may_be_async
 from redpaxos.consumers import tasks
-from redpaxos.consumers.handlers import Handler, watching_actor
+from redpaxos.consumers.calling import Handler
+from redpaxos.consumers.handlers import watching_actor
 from redpaxos.consumers.tasks import CURRENT_WORK
 from redpaxos.consumers.worker import Worker
 
