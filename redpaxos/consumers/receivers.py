@@ -45,9 +45,9 @@ _WAIT_SECONDS = 3.0  # A retry waits for a call of a healthy actor until that ca
 
 
 def handler_for(dispatcher: Dispatcher, function: Any) -> Handler:
-    """Return a receiver if the function is a running actor's ask(), and otherwise an ordinary handler."""
+    """Return a receiver if the function is an actor's ask(), and otherwise an ordinary handler."""
     # A program's own ask() may be any function, so it stays on the caller's thread.
-    if _is_stock(function) and function.__name__ == "ask" and function.__self__.is_alive():
+    if _is_stock(function) and function.__name__ == "ask":
         return Receiver(dispatcher, function.__self__)
     return Handler(dispatcher, function)
 

@@ -72,8 +72,10 @@ def test_a_new_worker_ends_the_old_ones_only_after_its_start_and_awaits_their_ca
     with previous_release.client(cluster) as old:
         old(OLD_WORKER)
         eventually(lambda: old("sorted(seen)") == [3, 4, 5, 6] and workers.status().parked != [], 60)
-        with pytest.raises(pykka.ActorDeadError):
-            workers.billing.run(FailsToStart.start().ask)
+        broken = FailsToStart.start()
+        for _ in ("while it starts", "after it has failed"):
+            with pytest.raises(pykka.ActorDeadError):
+                workers.billing.run(broken.ask)
         workers.billing.skip(1)
         eventually(lambda: 2 in old("seen"), 60)
         assert keys.read(60)[0].old is not None

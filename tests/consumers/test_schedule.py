@@ -155,6 +155,22 @@ def test_suspects_run_in_groups_and_those_of_a_dead_group_run_alone():
         assert len(list(iter(bench.start, None))) == count
 
 
+@pytest.mark.parametrize("options", [{"attempts": 1}, {"attempts": 1, "concurrency": 1}, {"concurrency": 1}], ids=str)
+def test_slow_retries_get_a_fifth_of_the_time_while_new_entries_wait(options):
+    bench = Bench([f"dead/{number}" for number in range(40)], **options)
+    bench.drain(dict.fromkeys(range(1, 41), OSError()))
+    new = [Entry(at, at, Ballot(1, "n1"), "", b"0", stream=str(at)) for at in range(41, 141)]
+    bench.schedule.fresh.add_page(new, 141, is_at_end=True)
+    bench.now = 61
+    are_retries = []
+    for _ in range(50):
+        call = bench.start()
+        bench.now += 1
+        are_retries.append(call.attempt > 1)
+        bench.schedule.fail(call, OSError(), bench.now) if call.attempt > 1 else bench.schedule.succeed(call, bench.now)
+    assert are_retries == [True, False, False, False, False] * 10
+
+
 def test_an_unordered_schedule_parks_single_entries():
     bench = Bench("aaa", unordered=True, attempts=1)
     assert (bench.drain({2: KeyError()}), list(bench.schedule.backlogs)) == ([1, 2, 3], ["2/a"])
