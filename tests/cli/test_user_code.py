@@ -179,11 +179,11 @@ def later_pykka(tmp_path, monkeypatch):
 
 @as_process
 @pytest.mark.usefixtures("later_pykka")
-def test_a_later_pykka_stops_the_worker_before_it_takes_an_entry(shop):
-    Path("deli.py").write_text("def cook(entry): ...\ndef bury(entry, error): ...")
+def test_a_worker_needs_only_the_public_messages_of_a_later_pykka(shop):
+    Path("deli.py").write_text("def cook(entry): print(entry.value)")
     shop.order("tea")
-    worker = shop.run("deli:cook", "--attempts", "1", "--dead-letter", "deli:bury", is_fork=False)
-    assert (worker.await_end(), "the installed Pykka" in worker.last_line, shop.exists()) == (2, True, False)
+    worker = shop.run("deli:cook", "--attempts", "1", "--no-follow", is_fork=False)
+    assert (worker.await_end(), worker.lines()[1:]) == (0, ["tea"])
 
 
 @as_process
