@@ -5,7 +5,12 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.paxos.effects import NOTHING
+from redpaxos.paxos.replica.truncation import Truncation
+from redpaxos.paxos.scrub.damaged_leader import DamagedLeader
+from redpaxos.paxos.scrub.repair import Repair
 from redpaxos.simulation.scenarios.fault_kinds import REMOVED, REPLACED, ROW_REPAIRED
+from tests.simulation.directed.erasures import damage_after_an_interrupted_wipe, row_of_the_only_learner
 from tests.simulation.erasures.plans import KINDS, plan_with_erasures
 from tests.simulation.erasures.running import ErasureSimulation, run
 
@@ -25,12 +30,6 @@ EVENTS = {
     REPLACED,
     REMOVED,
 }
-
-
-@pytest.fixture
-def recorded_schedule(monkeypatch):
-    """Leave out the reads of the consumers, whose messages would change the schedule that a seed has found."""
-    monkeypatch.setattr("redpaxos.consumers.redaction.stored_consumers", lambda *_: [])
 
 
 def test_only_erased_values_go():
@@ -57,14 +56,6 @@ def test_headers_live_and_die_with_their_values():
     assert fired.keys() >= {f"headers in {path}" for path in paths}
 
 
-@pytest.mark.parametrize("seed", [7310961, 8420809], ids=["votes at two ballots", "a damaged vote"])
-@pytest.mark.usefixtures("recorded_schedule")
-def test_the_others_recover_a_damaged_row_that_only_the_leader_has_learned(seed):
-    result = run(seed)
-    assert result.violation is None, result.report()
-    assert result.fired[ROW_REPAIRED]
-
-
 class _CutOffAcceptor(ErasureSimulation):
     """A run with only one wipe, during which an acceptor does not hear that it may delete its votes."""
 
@@ -83,13 +74,25 @@ def test_a_wipe_waits_for_an_acceptor_that_is_cut_off():
     assert result.fired["value searched for"]
 
 
-@pytest.mark.usefixtures("recorded_schedule")
-def test_a_node_that_an_interrupted_wipe_has_missed_deletes_its_damaged_vote():
-    result = run(20998)
-    assert result.violation is None, result.report()
-
-
-def test_a_node_that_an_interrupted_wipe_has_missed_repairs_its_damaged_row():
-    result = run(11191134)
+@pytest.mark.parametrize("seed", [0, 1], ids=["a damaged vote", "an absent voter"])
+def test_the_others_recover_a_damaged_row_that_only_the_leader_has_learned(seed, monkeypatch):
+    result = row_of_the_only_learner(seed)
     assert result.violation is None, result.report()
     assert result.fired[ROW_REPAIRED]
+    monkeypatch.setattr(DamagedLeader, "_note_request", lambda *_: NOTHING)
+    assert "still has the damaged row" in row_of_the_only_learner(seed).violation.text
+
+
+def test_a_node_that_an_interrupted_wipe_has_missed_deletes_its_damaged_vote(monkeypatch):
+    result = damage_after_an_interrupted_wipe(0)
+    assert result.violation is None, result.report()
+    monkeypatch.setattr(Truncation, "_reported_end", property(lambda _: 0, lambda *_: None), raising=False)
+    assert "no node has a copy" in damage_after_an_interrupted_wipe(0).violation.text
+
+
+def test_a_node_that_an_interrupted_wipe_has_missed_repairs_its_damaged_row(monkeypatch):
+    result = damage_after_an_interrupted_wipe(1)
+    assert result.violation is None, result.report()
+    assert result.fired[ROW_REPAIRED]
+    monkeypatch.setattr(Repair, "_request_truncation", lambda *_: NOTHING)
+    assert "still has the damaged row" in damage_after_an_interrupted_wipe(1).violation.text

@@ -13,12 +13,15 @@ from redpaxos.admin.backup.file import BackupFile, EntryRecord
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.errors import ConflictError, NotDoneError, TrimmedError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.scrub.repair import is_damaged
+from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.values import ERASED, Command
 from redpaxos.simulation.checkers.pages import PAGES
 from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER
 from tests.helpers.backup_checker import at_stage
 from tests.helpers.retention import truncate
 from tests.simulation.directed.running import (
+    FULL_NODES,
     ONE_NODE,
     SEPARATE_ROLES,
     DirectedSimulation,
@@ -93,8 +96,9 @@ class _ErasingSimulation(DirectedSimulation):
         client.wipe(skip_absent=len(running) < len(self.nodes), timeout=30)
         assert checker.check(running), "no value was searched for"
 
-    def flip_row(self, node, slot):
-        (store,) = self.nodes[node].stores.values()
+    def flip_row(self, node, slot, store_name=None):
+        stores = self.nodes[node].stores
+        (store,) = [stores[store_name]] if store_name else stores.values()
         rows = [row for row in store.intact_rows() if (row.group, row.slot) == (LOG, slot)]
         with patch.object(store, "intact_rows", lambda: rows):
             assert store.flip_any_row(self.rng), "no row was flipped"
@@ -360,3 +364,55 @@ def free_pages(run, client):
     run.nodes["n1"].start()
     run.erase(client, *(entry.revision for entry in entries))
     run.wipe(client)
+
+
+# ---- repairs that need the help of other roles -----------------------------------------------------------------------
+
+
+@_seeded(scrub_seconds=1.0, quorum_first=False)
+def row_of_the_only_learner(run, client):
+    """Only the leader has learned a slot, and its row is damaged. One of the two voters is down, or damaged too."""
+    run.append(client, 1)
+    run.sleep(0.3)
+    leader = run.nemesis.leader()
+    informed = (leader, "a1", "a2")
+    kinds = ("Accept", "Accepted", "Decided", "ChosenPage", "VotesPage")
+    with losing(run.network, lambda source, target, kind: target not in informed and kind in kinds):
+        run.append(client, 1)
+        slot = run.log.entries[-1].slot
+        # The voters must hear that the slot is chosen, or a damaged vote stops its node.
+        run.sleep(0.2)
+        run.flip_row(leader, slot)
+        if run.plan.seed % 2:
+            run.nodes["a2"].stop()
+        else:
+            run.flip_row("a2", slot)
+        run.sleep(0.05)
+    _await_repair(run, leader, "log", slot)
+    if not run.nodes["a2"].is_up:
+        run.nodes["a2"].start()
+
+
+@_seeded(FULL_NODES, scrub_seconds=1.0, quorum_first=False)
+def damage_after_an_interrupted_wipe(run, client):
+    """A wipe truncates every log but one. The cluster is idle when a vote or a row of that node is damaged."""
+    run.append(client, 3)
+    entry = run.log.entries[0]
+    # The node's own row cannot repair the vote once its value is purged.
+    client.trim(3)
+    run.sleep(1.0)
+    victim = min(set(run.nodes) - {run.nemesis.leader()})
+    with losing(run.network, lambda source, target, kind: target == victim and source.startswith(USER)):
+        client.wipe(skip_absent=True, timeout=30)
+    run.sleep(5.0)
+    store_name = ("acceptor", "log")[run.plan.seed % 2]
+    run.flip_row(victim, entry.slot, store_name)
+    _await_repair(run, victim, store_name, entry.slot)
+
+
+def _await_repair(run, node, store_name, slot):
+    """Require that the damaged row is repaired or deleted while no client writes."""
+    run.sleep(15.0)
+    row = Damage("learned" if store_name == "log" else "vote", LOG, slot)
+    if is_damaged(row, run.nodes[node].stores[store_name]):
+        run.invariants.fail("progress", f"{node} still has the damaged row {row}")
