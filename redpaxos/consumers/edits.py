@@ -30,8 +30,9 @@ def edit_streams(
             break
 
     def edit_once(_: Record, stragglers: dict[str, Straggler]) -> dict[str, Straggler]:
-        """Spare the streams that have moved on since the edit of the record."""
-        moved = {name for name in edited.keys() & stragglers if stragglers[name] != record.unsaved[name]}
+        """Spare the streams that were skipped in the record and have moved on since, or they would lose two entries."""
+        skipped = {name for name in edited.keys() & stragglers if edited[name].position != record.unsaved[name].position}
+        moved = {name for name in skipped if stragglers[name].position != record.unsaved[name].position}
         return edit(record, {name: each for name, each in stragglers.items() if name not in moved})
 
     found = keys.stream_keys(range(SHARD_COUNT), timeout) if names is None else keys.named_keys(record, names, timeout)

@@ -3,10 +3,12 @@
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 import redpaxos.asyncio
 from redpaxos import NotDoneError
 from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.paxos.machines.kv.consumers import STREAM_KEYS
 
 REDACTED = "ValueError: <erased>"
 
@@ -97,3 +99,25 @@ def test_a_message_that_is_about_to_be_stored_does_not_outlast_a_wipe(workers, c
     workers.append(1)
     workers.drain(quote, attempts=1)
     assert errors(workers) == [REDACTED]
+
+
+def test_a_stream_that_is_both_in_the_record_and_in_a_key_is_redacted_in_both(workers, client):
+    client.append_to_streams({"ann": ["secret", "next"]})
+    workers.drain(quote, attempts=1)
+    keys = ConsumerKeys(client.kv, "billing")
+    stored, _ = keys.read(60)
+    (key,) = keys.named_keys(stored.record, ["ann"], 60)
+    assert keys.edit_record(stored, {"ann": replace(key.straggler, count=0)}, 60)  # As after a crash in a commit.
+    client.erase([1])
+    (key,) = keys.named_keys(stored.record, ["ann"], 60)
+    assert [key.straggler.error, keys.read(60)[0].record.unsaved["ann"].error] == [REDACTED, REDACTED]
+
+
+def test_an_erasure_removes_the_keys_that_an_old_client_has_left_of_a_consumer(workers, client):
+    client.append_to_streams({"ann": ["secret"], "bob": ["twelve"]})
+    workers.drain(quote, attempts=1)
+    client.consumer("audit").run(quote, attempts=1, follow=False)
+    audit = ConsumerKeys(client.kv, "audit")
+    client.kv.delete(audit.root + "/", prefix=True)
+    client.erase([1])
+    assert [item.key.startswith(f"{STREAM_KEYS}billing/") for item in client.kv.items(STREAM_KEYS)] == [True, True]
