@@ -22,13 +22,14 @@ from redpaxos.errors import OutcomeUnknownError, RejectedError
 from redpaxos.locks.claims import await_change
 from redpaxos.locks.holding import Holding
 from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, SHARED, Marks, Record, Shard, Straggler
+from redpaxos.paxos.machines.kv.messages import encode
 from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.machines.kv.stored_consumers import StoredConsumer
 from redpaxos.rpc.futures import Bell, Reply
 
 _COMMIT_SECONDS = 1.0
 _KEY_COUNT = 250_000  # The most keys of one consumer, so that it leaves room for the others' hidden records.
-_STRAGGLER_BYTES = 128 * 1024  # For the stragglers without keys, in all shards together.
+_STRAGGLER_BYTES = 128 * 1024  # For the keyless stragglers of all shards, and again for the unsaved ones.
 
 
 class ClaimEndedError(Exception):
@@ -255,7 +256,8 @@ class Tenure:
         """Let calls start after a successful commit."""
         schedule, now = self._schedule, monotonic()
         key_count = sum(shard.summary.count for shard in stored.record.shards if shard.summary is not None)
-        lacks_room = bool(self._mirror.unsaved) and not needs_commit  # New shards have yet to try.
+        is_refused = bool(self._mirror.unsaved) and not needs_commit  # New shards have yet to try.
+        lacks_room = is_refused and len(encode(stored.record.unsaved)) >= self._straggler_bytes
         is_blocked = lacks_room or key_count >= _KEY_COUNT
         if is_blocked and not schedule.is_blocked:
             self._dispatcher.failure_log.note_blocked(at_quota=lacks_room)

@@ -50,6 +50,7 @@ def test_a_blocked_worker_is_reported_until_one_command_frees_it(workers, client
         monkeypatch.setattr(tenure, "_KEY_COUNT", 3)
     else:
         monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
+        monkeypatch.setattr(tenure, "_STRAGGLER_BYTES", 1000)
         client.kv.call(SetQuota(1), 60)
     append(client, ["bad"] * 3)
     workers.start(cook, attempts=1)
@@ -78,3 +79,15 @@ def test_a_low_value_bytes_limits_neither_parking_nor_a_retry(workers, client):
     append(client, ["bad", "good"] * 400)
     workers.drain(cook, attempts=1)
     assert (len(workers.status().parked), workers.billing.retry()) == (400, 400)
+
+
+def test_without_room_for_keys_a_few_parked_streams_stop_no_others(workers, client, monkeypatch):
+    workers.drain()
+    monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
+    client.kv.call(SetQuota(1), 60)
+    append(client, ["bad"] * 3)
+    workers.start(cook, attempts=1)
+    workers.until(lambda status: len(status.parked) == 3)
+    append(client, ["good"])
+    workers.until(lambda status: workers.calls and not status.lag)
+    assert (workers.status().blocked, list(client.kv.items(STREAM_KEYS))) == (False, [])
