@@ -121,3 +121,10 @@ def test_stray_characters_are_refused_only_if_nothing_matches(workers, client, p
 def test_a_plausible_prefix_may_match_nothing(workers, caplog, prefix):
     run(workers.billing, is_async=False, prefix=prefix)
     assert "prefix" not in caplog.text
+
+
+def test_a_prefix_of_a_stream_whose_entries_are_trimmed_is_accepted(workers, client):
+    client.append_to_streams({"star*/1": ["old"]})
+    client.trim(2)
+    workers.drain(prefix="star*")
+    assert workers.status().prefix == "star*"
