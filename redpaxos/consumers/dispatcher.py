@@ -11,13 +11,15 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from time import monotonic, time
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 from redpaxos.consumers import retries
 from redpaxos.consumers.backlog import Call
 from redpaxos.consumers.failures import FailureLog
 from redpaxos.consumers.job import Job
 from redpaxos.consumers.schedule import Schedule
+from redpaxos.paxos.machines.kv.consumers import Failure
+from redpaxos.paxos.values import Entry
 from redpaxos.rpc.futures import Bell, Reply
 
 OnCall: TypeAlias = Callable[[Call, BaseException | None], None]
@@ -26,6 +28,13 @@ OnCall: TypeAlias = Callable[[Call, BaseException | None], None]
 _EXIT_ATTEMPTS = (1, 4)
 # The abandoned calls of this process that still run, each with its cluster's ID and its consumer. They outlast a run.
 _HUNG: dict[Call, tuple[str, str]] = {}
+
+
+class LateOutcome(NamedTuple):
+    """The end of an abandoned call, which is stored as an edit because its streams may have new owners."""
+
+    entries: list[Entry]
+    failure: Failure | None  # None after a success.
 
 
 class Dispatcher:
@@ -45,7 +54,7 @@ class Dispatcher:
         self.is_paused = False  # Whether no call may start, because shards are being released.
         self.needs_commit = False
         self.unrecorded: list[Call] = []  # These count as running, but begin only after a commit.
-        self.late_successes: list[Call] = []  # The abandoned calls whose success is not stored yet.
+        self.late_outcomes: list[LateOutcome] = []  # These are not stored yet.
         self.slow_calls: list[Call] = []
         self._recorded: deque[Call] = deque()  # These may begin.
         self._open_until = 0.0  # A copy of sure_until() for advance(), or 0 while paused.
@@ -112,6 +121,8 @@ class Dispatcher:
             if error is None:
                 self._succeed(call, monotonic())
             else:
+                if call.is_abandoned:
+                    self._note_late_failure(call, error)
                 # The shutdown itself may have caused a last failure.
                 self.schedule.fail(call, error, monotonic(), is_exit=is_exit, may_end=not self.stopped.done())
                 _HUNG.pop(call, None)
@@ -207,10 +218,18 @@ class Dispatcher:
     def _succeed(self, call: Call, now: float) -> None:
         self.schedule.succeed(call, now)
         if call.is_abandoned:
-            self.late_successes.append(call)
+            self.late_outcomes.append(LateOutcome(call.entries, None))
             _HUNG.pop(call, None)
         # A death must not count against a recorded call that has ended.
         self.needs_commit |= call.is_recorded or call.is_abandoned
+
+    def _note_late_failure(self, call: Call, error: BaseException) -> None:
+        """Have the failure stored for those of the call's streams that the worker has given up meanwhile."""
+        schedule = self.schedule
+        moved = [each for each in call.entries if schedule.shard_of(schedule.name_of(each)) not in schedule.fresh.shards]
+        if moved:
+            failure = retries.for_new_owner(call, error, self.job.options, schedule.epoch + monotonic())
+            self.late_outcomes.append(LateOutcome(moved, failure))
 
     # ---- the worker's own threads ------------------------------------------------------------------------------------
 
@@ -268,8 +287,9 @@ class Dispatcher:
 
     def hung_revisions(self) -> set[int]:
         """Return the revisions that no worker may call, because of this process's abandoned calls."""
-        calls = [call for call, consumer_id in _HUNG.copy().items() if consumer_id == self._consumer_id]
-        return {entry.revision for call in [*calls, *self.late_successes] for entry in call.entries}
+        entries = [each for call, owner in _HUNG.copy().items() if owner == self._consumer_id for each in call.entries]
+        entries += [each for outcome in self.late_outcomes for each in outcome.entries]
+        return {entry.revision for entry in entries}
 
     @property
     def _consumer_id(self) -> tuple[str, str]:

@@ -1,4 +1,4 @@
-"""Change the stored state of streams beside running workers: for retries, skips, late successes and redactions."""
+"""Change the stored state of streams beside running workers: for retries, skips, late outcomes and redactions."""
 
 from collections.abc import Callable, Collection, Iterator
 from itertools import islice

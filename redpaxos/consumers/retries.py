@@ -46,6 +46,18 @@ def after_failed_batch(error: BaseException, now: float) -> Failure | None:
     return _paused(0, cause.after, now) if isinstance(cause, Retry) else None
 
 
+def for_new_owner(call: Call, error: BaseException, options: Options, now: float) -> Failure:
+    """Return the failure of an abandoned call whose stream has moved. The new owner makes any dead letter.
+
+    The error has no message, because only a commit can make sure that it quotes no erased value.
+    """
+    if len(call.entries) > 1:
+        return after_failed_batch(error, now) or _paused(0, FIRST_PAUSE_SECONDS, now)
+    failure, _ = after_failure(Failure(call.attempt - 1), call, error, options, now, is_exit=False, may_end=True)
+    # The pause lets this worker withdraw its mark of the running call.
+    return replace(failure, error=failure.error.partition(": ")[0], due=max(failure.due, now + FIRST_PAUSE_SECONDS))
+
+
 def abandoned(old: Failure | None, attempt: int, options: Options) -> Failure:
     """Return the failure of an entry whose call is abandoned."""
     limit = f"its time limit of {options.limit_seconds:g} s" if options.limit_seconds else "its time limit"

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from redpaxos.consumers import shares
 from redpaxos.consumers.backlog import Call
-from redpaxos.consumers.dispatcher import Dispatcher
+from redpaxos.consumers.dispatcher import Dispatcher, LateOutcome
 from redpaxos.consumers.edits import edit_streams, resumed
 from redpaxos.consumers.failures import log
 from redpaxos.consumers.feed import Feed
@@ -68,7 +68,7 @@ class Tenure:
             except OutcomeUnknownError:
                 self._is_unsure = True
                 raise
-            if not self._awaited_count and not self._dispatcher.late_successes:
+            if not self._awaited_count and not self._dispatcher.late_outcomes:
                 return
             self._dispatcher.wait_until(self._needs_commit, self._bell, _COMMIT_SECONDS)
 
@@ -160,7 +160,7 @@ class Tenure:
             changes = shares.take_changes(schedule)
             handled_count, running_count = schedule.uncommitted_count, len(schedule.running)
             position, has_tried = schedule.fresh.position, not schedule.untried
-            recorded, successes = dispatcher.unrecorded.copy(), dispatcher.late_successes.copy()
+            recorded, outcomes = dispatcher.unrecorded.copy(), dispatcher.late_outcomes.copy()
         written = None
         try:
             written = self._write(stored, record, changes)
@@ -181,8 +181,8 @@ class Tenure:
         if may_be_done and written.record.position >= self._end_revision:
             dispatcher.halted.finish()
         self._continue(written, recorded, needs_commit=has_gained)
-        self._store_successes(successes)
-        if is_stopping and not successes:
+        self._store_outcomes(outcomes)
+        if is_stopping and not outcomes:
             self._awaited_count = running_count
         return True
 
@@ -271,26 +271,31 @@ class Tenure:
             self._dispatcher.resume(recorded, stays_paused=has_surplus and now < self._drained_at + _COMMIT_SECONDS)
         self._log_search(len(schedule.search.suspects))
 
-    def _store_successes(self, calls: list[Call]) -> None:
-        """Move the streams of abandoned calls past their entries, as a skip would. They may have new owners."""
-        if not calls:
+    def _store_outcomes(self, outcomes: list[LateOutcome]) -> None:
+        """Move the streams of abandoned calls past their entries, as a skip would, or give them their failures."""
+        if not outcomes:
             return
         name_of = self._schedule.name_of
-        ends = {entry.revision: call for call in calls for entry in call.entries}
+        by_revision = {entry.revision: outcome for outcome in outcomes for entry in outcome.entries}
 
-        def skip(_: Record, stragglers: dict[str, Straggler]) -> dict[str, Straggler]:
-            return {
-                name: resumed(each, max(own) + 1)
-                for name, each in stragglers.items()
-                if (call := ends.get(each.position)) is not None
-                and each.position in (own := [entry.revision for entry in call.entries if name_of(entry) == name])
-            }
+        def edit(_: Record, stragglers: dict[str, Straggler]) -> dict[str, Straggler]:
+            edited = {}
+            for name, each in stragglers.items():
+                entries, failure = by_revision.get(each.position, LateOutcome([], None))
+                own = [entry.revision for entry in entries if name_of(entry) == name]
+                if each.position not in own:
+                    continue
+                if failure is None:
+                    edited[name] = resumed(each, max(own) + 1)
+                elif each.failure is not None and each.failure.is_abandoned:
+                    edited[name] = replace(each, failure=failure)
+            return edited
 
-        names = {backlog.name for call in calls for backlog in call.backlogs}
+        names = {name_of(entry) for outcome in outcomes for entry in outcome.entries}
         self._stored = None
-        edit_streams(self._job.keys, skip, self._job.request_seconds, names=names)
+        edit_streams(self._job.keys, edit, self._job.request_seconds, names=names)
         with self._dispatcher.lock:
-            del self._dispatcher.late_successes[: len(calls)]
+            del self._dispatcher.late_outcomes[: len(outcomes)]
             self._dispatcher.needs_commit = True
 
     def _log_takeovers(self, before: Record, after: Record) -> None:

@@ -9,7 +9,7 @@ import pykka
 import pytest
 
 import redpaxos.asyncio
-from redpaxos import OutcomeUnknownError, RejectedError
+from redpaxos import GiveUp, OutcomeUnknownError, RejectedError
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.paxos.machines.kv.consumers import CLAIMS
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
@@ -233,3 +233,32 @@ def test_an_operators_retry_does_not_repeat_a_running_call(workers, database):
     assert len(database.hung) == 1
     database.recover()
     check_recovery(workers)
+
+
+def give_way(workers, database):
+    """Let a call hang at a worker that then leaves its streams to a second one, which retries no parked entry."""
+    workers.append(1, 2)
+    workers.start(database, time_limit=0.05, max_calls=1, retry_parked=None)
+    workers.until(lambda status: status.parked)
+    workers.start(retry_parked=None)
+    keys = ConsumerKeys(workers.client.kv, "billing")
+
+    def has_moved(_):
+        stored, _ = keys.read(60)
+        return len(stored.workers) == 2 and {shard.owner for shard in stored.record.shards} == {max(stored.workers)}
+
+    workers.until(has_moved)
+    database.is_stalled = False
+
+
+def test_a_late_failure_is_an_ordinary_one_for_a_new_owner_too(workers, database):
+    give_way(workers, database)
+    database.hung[0].put(ConnectionError("reset"))
+    check_recovery(workers)
+
+
+def test_a_late_give_up_parks_the_stream_of_a_new_owner(workers, database):
+    give_way(workers, database)
+    database.hung[0].put(GiveUp("the endpoint is gone"))
+    workers.until(lambda status: [each.error for each in status.parked] == ["GiveUp"])
+    assert workers.calls == []
