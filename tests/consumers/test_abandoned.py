@@ -262,3 +262,17 @@ def test_a_late_give_up_parks_the_stream_of_a_new_owner(workers, database):
     database.hung[0].put(GiveUp("the endpoint is gone"))
     workers.until(lambda status: [each.error for each in status.parked] == ["GiveUp"])
     assert workers.calls == []
+
+
+def test_a_call_that_outlasts_its_run_is_not_repeated_and_its_success_counts(workers, database):
+    workers.append(1, 2)
+    first = workers.start(database, **OPTIONS)
+    workers.until(lambda status: status.parked)
+    workers.stop(first)
+    keys = ConsumerKeys(workers.client.kv, "billing")
+    stored, _ = keys.read(60)
+    assert [stored.record.marks[token].hung for token in stored.workers] == [(1,)], "other processes need this mark"
+    database.recover()
+    workers.until(lambda status: not status.workers and not status.parked)
+    workers.drain()
+    workers.check()
