@@ -226,7 +226,9 @@ class Dispatcher:
     def _note_late_failure(self, call: Call, error: BaseException) -> None:
         """Have the failure stored for those of the call's streams that the worker has given up meanwhile."""
         schedule = self.schedule
-        moved = [each for each in call.entries if schedule.shard_of(schedule.name_of(each)) not in schedule.fresh.shards]
+        moved = [
+            each for each in call.entries if schedule.shard_of(schedule.name_of(each)) not in schedule.fresh.shards
+        ]
         if moved:
             failure = retries.for_new_owner(call, error, self.job.options, schedule.epoch + monotonic())
             self.late_outcomes.append(LateOutcome(moved, failure))

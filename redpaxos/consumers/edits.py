@@ -31,7 +31,9 @@ def edit_streams(
 
     def edit_once(_: Record, stragglers: dict[str, Straggler]) -> dict[str, Straggler]:
         """Spare the streams that were skipped in the record and have moved on since, or they would lose two entries."""
-        skipped = {name for name in edited.keys() & stragglers if edited[name].position != record.unsaved[name].position}
+        skipped = {
+            name for name in edited.keys() & stragglers if edited[name].position != record.unsaved[name].position
+        }
         moved = {name for name in skipped if stragglers[name].position != record.unsaved[name].position}
         return edit(record, {name: each for name, each in stragglers.items() if name not in moved})
 

@@ -7,6 +7,8 @@ import flask
 import pytest
 
 import redpaxos.asyncio
+from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard
 from tests.helpers.cluster import eventually
 
 both_clients = pytest.mark.parametrize("is_async", [False, True])
@@ -80,9 +82,9 @@ def test_an_asterisk_is_refused_unless_a_stream_has_it_or_the_consumer_exists(wo
     client.stream("order/*/1").append(0)
     run(workers.billing, is_async=is_async, prefix="order/*")
     assert "wildcard" not in caplog.text
-    client.trim(5)
-    run(workers.billing, is_async=is_async, prefix="order/*")
-    assert "use 'order/', after `redpaxos consumer del billing`" in caplog.text
+    ConsumerKeys(client.kv, "audit").create(Record("cart/*", [Shard(1)] * SHARD_COUNT), 60)  # As 0.14 allowed.
+    run(client.consumer("audit"), is_async=is_async, prefix="cart/*")
+    assert "use 'cart/', after `redpaxos consumer del audit`" in caplog.text
 
 
 @pytest.mark.parametrize("method", ["log", "entries", "streams"])

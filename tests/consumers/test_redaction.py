@@ -118,6 +118,6 @@ def test_an_erasure_removes_the_keys_that_an_old_client_has_left_of_a_consumer(w
     workers.drain(quote, attempts=1)
     client.consumer("audit").run(quote, attempts=1, follow=False)
     audit = ConsumerKeys(client.kv, "audit")
-    client.kv.delete(audit.root + "/", prefix=True)
+    client.kv.delete_prefix(audit.root + "/")
     client.erase([1])
     assert [item.key.startswith(f"{STREAM_KEYS}billing/") for item in client.kv.items(STREAM_KEYS)] == [True, True]
