@@ -162,7 +162,7 @@ def test_a_writer_outlasts_a_killed_leader_and_its_predecessor_stays_fenced(node
 
 
 def test_the_database_recipe_refuses_to_resume_on_another_cluster(monkeypatch):
-    setup, keyword, loop = block_with("consumers.md", "INTO progress").partition("url = ")
+    setup, keyword, loop = block_with("consumers.md", "INTO handled").partition("url = ")
     names, connect = {}, redpaxos.connect
     exec(setup, names)
 

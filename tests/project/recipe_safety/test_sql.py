@@ -96,19 +96,36 @@ def final_rows(database, source, table):
         yield tuple(value for (value,) in database.rows(f"SELECT * FROM {table}"))
 
 
-def projection():
-    """Return the manual's projection. Each copy gets every entry, as a frozen worker and its successor can."""
-    source = block_with("consumers.md", "INTO progress")
-    assert 'consumer("sales")' in source
-    return source.replace('consumer("sales")', "consumer(cluster.name)")
+def projection(*, unordered=False):
+    """Return the manual's projection. Each copy gets every entry, as a frozen worker and its successor can.
+
+    With `unordered`, the chair is parked in a first run, so the table passes it.
+    """
+    source = block_with("consumers.md", "INTO handled").replace('consumer("sales")', "consumer(cluster.name)")
+    (run,) = re.findall(r"    cluster.consumer\(cluster.name\).run\(apply, .*\n", source)
+    if not unordered:
+        return source
+    without_chairs = "lambda entry: apply(entry) if entry.value != 'chair' else 1 / 0, attempts=1"
+    runs = [run.replace("apply,", f"{handler}, unordered=True,") for handler in (without_chairs, "apply")]
+    return source.replace(run, "".join(runs))
 
 
 def test_two_copies_apply_each_entry_of_the_log_once(database):
     assert set(final_rows(database, projection(), "sales")) == {("chair", "table")}
 
 
-def test_an_unconditional_update_of_the_revision_applies_an_entry_twice(database):
-    source = projection().replace(" WHERE progress.revision < excluded.revision", "")
+def test_two_unordered_copies_apply_an_entry_once_that_a_later_one_has_passed(database):
+    assert set(final_rows(database, projection(unordered=True), "sales")) == {("table", "chair")}
+
+
+def test_storing_the_last_revision_loses_an_entry_that_a_later_one_has_passed(database):
+    if_higher = "SELECT * FROM (SELECT ? AS new, ?) AS own WHERE new > (SELECT coalesce(max(revision), 0) FROM handled)"
+    source = projection(unordered=True).replace("VALUES (?, ?)", if_higher)
+    assert ("table",) in final_rows(database, source, "sales")
+
+
+def test_a_revision_that_is_not_unique_applies_an_entry_twice(database):
+    source = projection().replace(" PRIMARY KEY", "")
     assert any(rows.count("chair") == 2 for rows in final_rows(database, source, "sales"))
 
 

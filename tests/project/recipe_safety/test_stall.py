@@ -27,7 +27,7 @@ def test_every_row_arrives_without_an_operator():
             workers.append(120)  # PostgreSQL allows 100 connections.
             with database.admin.transaction():
                 database.admin.execute("LOCK TABLE sales")
-                workers.start(insert, concurrency=10, time_limit=0.5, max_calls=20, retry_parked=60)
+                workers.start(insert, concurrency=10, time_limit=0.5, max_calls=20)
                 workers.until(lambda status: blocked_count() == len(status.parked) == 20)
             workers.until(lambda status: status.next_revision == 121)
             assert database.rows("SELECT count(*), count(DISTINCT revision) FROM sales") == [(120, 120)]
