@@ -73,6 +73,7 @@ services:
     command: [actor, run, learner, l1]
 
   # Your own actor, as a worker. It starts only if you name it. It is a client of the cluster, so it needs no volume.
+  # Upgrade redpaxos in the actors first, because a worker waits until the cluster supports it.
   kitchen:
     <<: *own-image
     profiles: [kitchen]
@@ -84,7 +85,6 @@ services:
       - --concurrency=4
       - --attempts=3
       - --time-limit=30
-      - --retry-parked=60
       - --stop-timeout=30
     environment:
       <<: *environment

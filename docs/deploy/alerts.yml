@@ -107,17 +107,17 @@ groups:
         expr: max by (job, consumer) (redpaxos_consumer_parked_streams) > 0
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "Consumer {{ $labels.consumer }} has parked streams. See `redpaxos consumer ls`, then retry or skip them."}
+        annotations: {summary: "Consumer {{ $labels.consumer }} has parked streams. See `redpaxos consumer ls`, then fix the cause or skip their entries."}
       - alert: RedpaxosConsumerBlocked
         expr: max by (job) (redpaxos_warning{kind="consumer_blocked"}) == 1
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "A worker handles no new entries, because it cannot park more streams. See `redpaxos consumer ls`, then run `consumer retry NAME` or `consumer skip NAME --all`."}
+        annotations: {summary: "A worker handles no new entries, because it cannot park more streams. See `redpaxos consumer ls`, then fix the cause or run `consumer skip NAME --all`."}
       - alert: RedpaxosWorkerStuck
         expr: redpaxos_worker_stuck == 1 or redpaxos_warning{kind="worker_stuck"} == 1
         for: 1m
         labels: {severity: warning}
-        annotations: {summary: "A worker of {{ $labels.instance }} is stuck, and its log says where. Restart it, and run `redpaxos consumer retry NAME`."}
+        annotations: {summary: "A worker of {{ $labels.instance }} is stuck, and its log says where. Restart it."}
       - alert: RedpaxosEarlyWarning
         expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|actor_slow|log_stalled|store_damaged|consumer_parked|consumer_blocked|worker_stuck"} == 1
         for: 10m

@@ -1,6 +1,7 @@
 # A template that runs your own actor beside the cluster of kubernetes.yaml. docs/kubernetes.md has the steps.
 #
 # The pods are only clients. They keep no data, so you can change `replicas` freely in this file.
+# Upgrade redpaxos on the nodes first. A new worker is not ready until the cluster supports it.
 apiVersion: policy/v1
 kind: PodDisruptionBudget
 metadata:
@@ -56,7 +57,6 @@ spec:
             - --concurrency=4
             - --attempts=3
             - --time-limit=30
-            - --retry-parked=60
             - --stop-timeout=30
             - --http=0.0.0.0:9400
             - --log-format=json
@@ -67,7 +67,6 @@ spec:
           ports:
             - {name: http, containerPort: 9400}
           # /live fails if all actors hang beyond --time-limit, but not during an outage of the cluster.
-          # After such a restart, resume the streams of those calls with `redpaxos consumer retry kitchen`.
           livenessProbe:
             httpGet: {path: /live, port: http}
             periodSeconds: 10

@@ -26,7 +26,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
             await asyncio.to_thread(projection.apply, entries)  # SQLite would block the event loop.
 
         # Without `concurrency`, an event that fails would delay all other orders for two minutes.
-        worker = asyncio.create_task(consumer.run(apply, prefix=PREFIX, batch=500, concurrency=1, retry_parked=60))
+        worker = asyncio.create_task(consumer.run(apply, prefix=PREFIX, batch=500, concurrency=1))
         try:
             yield {"cluster": cluster, "projection": projection, "worker": worker}
         finally:
