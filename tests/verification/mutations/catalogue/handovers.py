@@ -41,6 +41,15 @@ MUTANTS = (
         "::test_the_leader_first_commits_what_was_waiting_when_the_transferee_became_ready",
     ),
     Mutant(
+        "a leader has no time for its mark if the successor is ready late",
+        "LeadershipTransfer._awaits_copies",
+        "max(phase.ticks_left, self._take_over_ticks // 2)",
+        "phase.ticks_left",
+        _HANDOVER,
+        "tests/paxos/election/test_leadership_transfer.py"
+        "::test_the_leader_waits_for_its_mark_even_if_the_transferee_becomes_ready_in_the_last_tick",
+    ),
+    Mutant(
         "a successor keeps the early decisions of its outage",
         "CommandHandler._adopt_leftovers",
         "self._early_decisions.forget_anonymous()",
