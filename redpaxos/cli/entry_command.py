@@ -14,6 +14,7 @@ from redpaxos.consumers.calling import Handler
 from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.failures import CommandError
 from redpaxos.consumers.handlers import UnusableHandlerError
+from redpaxos.decisions import key_of
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.published.announcements import chosen_text
 from redpaxos.paxos.values import Entry
@@ -30,6 +31,13 @@ class CommandHandler(Handler):
     def argument_of(self, call: Call) -> object:
         """Return the call itself."""
         return call
+
+
+def _line_of(entry: Entry, attempt: int) -> bytes:
+    """Return an entry as the JSON channels show it, with its key, and its attempt unless that is the first."""
+    text = chosen_text(LOG, entry).replace(b"\n", b" ").replace(b"\r", b" ").removesuffix(b"}")
+    text += b',"key":"%s"' % key_of(entry.time, entry.revision).encode()
+    return text + (b',"attempt":%d}\n' % attempt if attempt > 1 else b"}\n")
 
 
 class EntryCommand:
@@ -52,9 +60,7 @@ class EntryCommand:
     def run(self, entries: list[Entry], attempt: int = 1) -> None:
         """Run the command with one line for each entry. Raises CommandError if it fails."""
         name = self._command[0]
-        lines = [chosen_text(LOG, entry).replace(b"\n", b" ").replace(b"\r", b" ") + b"\n" for entry in entries]
-        if attempt > 1:  # Like the other keys, it is left out while it has its default.
-            lines = [line.removesuffix(b"}\n") + b',"attempt":%d}\n' % attempt for line in lines]
+        lines = [_line_of(entry, attempt) for entry in entries]
         try:
             code = self._exit_code(b"".join(lines))
         except subprocess.TimeoutExpired:
