@@ -1,8 +1,8 @@
 """Call a handler or `dead_letter` for a worker, and report the outcome."""
 
 import threading
-from collections.abc import Callable
-from contextlib import AbstractContextManager, nullcontext
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Any
 
 import pykka
@@ -34,6 +34,7 @@ class Handler:
         self.dispatcher = dispatcher
         self._function = watching_actor(function)
         self._is_batch = bool(dispatcher.job.options.batch)
+        self._flask_app = dispatcher.job.options.flask_app
 
     @property
     def is_stopping(self) -> bool:
@@ -50,7 +51,15 @@ class Handler:
         return entry
 
     def scope_of(self, call: Call) -> AbstractContextManager[Any]:
-        """Return the tracing scope of a call."""
+        """Return what surrounds a call: its tracing scope, and its own application context of Flask."""
+        return self._span_of(call) if self._flask_app is None else self._span_in_app_context(call)
+
+    @contextmanager
+    def _span_in_app_context(self, call: Call) -> Iterator[Any]:
+        with self._span_of(call) as activate, self._flask_app.app_context():
+            yield activate
+
+    def _span_of(self, call: Call) -> AbstractContextManager[Any]:
         keys = self.dispatcher.job.keys
         if (observer := spans.observer) is None:
             return nullcontext()
@@ -103,7 +112,7 @@ class Handler:
     def make(self, call: Call, *, continues: bool = True) -> Call | None:
         """Make a call on this thread. With `continues`, return the next call if one can start immediately."""
         try:
-            if spans.observer is not None:
+            if spans.observer is not None or self._flask_app is not None:
                 with self.scope_of(call) as activate:
                     await_result(self.start(call, activate))
             elif (result := self.start(call)) is not None:

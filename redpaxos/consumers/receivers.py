@@ -8,7 +8,8 @@ import inspect
 import math
 import threading
 from collections.abc import Callable, Sequence
-from contextvars import copy_context
+from contextlib import AbstractContextManager, nullcontext
+from contextvars import Context, copy_context
 from functools import partial
 from time import monotonic
 from types import FunctionType, MethodType
@@ -53,9 +54,15 @@ def handler_for(dispatcher: Dispatcher, function: Any) -> Handler:
 
 
 class Receiver(Handler):
-    """One actor of a worker. `peers` are all its actors."""
+    """One actor of a worker. `peers` are all its actors. The actor's thread gets the variables of `inherited`."""
 
-    def __init__(self, dispatcher: Dispatcher, actor: pykka.ActorRef[Any], peers: "Sequence[Receiver]" = ()) -> None:
+    def __init__(
+        self,
+        dispatcher: Dispatcher,
+        actor: pykka.ActorRef[Any],
+        peers: "Sequence[Receiver]" = (),
+        inherited: Context | None = None,
+    ) -> None:
         super().__init__(dispatcher, lambda argument: ActorAnswer(actor, actor.ask(argument, block=False)))
         self.actor = actor
         self.actor_class = getattr(actor, "actor_class", object)
@@ -64,6 +71,8 @@ class Receiver(Handler):
         self.has_exited = False  # Whether a call has ended the actor, which Pykka is about to stop.
         self.call: Call | None = None  # Its present call.
         self._peers = peers
+        self._inherited = inherited
+        self._actors_app = None if inherited is None else self._flask_app  # Other actors share no context.
         self._context = copy_context()  # The filters of a program's log may need its variables.
         self._is_ailing = False  # Whether its last call has failed.
         self._instance: Any = None  # The actor itself. It stays None if entries must pass the actor's own ask().
@@ -113,6 +122,8 @@ class Receiver(Handler):
             name = self.actor_class.__name__
             raise UnusableHandlerError(f"{name} would drop every entry: give it a method on_receive(self, entry)")
         ActorAnswer(self.actor, self.actor.ask(ProxySetAttr((_HOOK,), lambda run: run()), block=False)).get()
+        if self._inherited:
+            self._run(partial(_inherit, self._inherited)).get()
         self._instance = instance
 
     # ---- on a thread of the worker -----------------------------------------------------------------------------------
@@ -125,7 +136,8 @@ class Receiver(Handler):
             on_call()
             self.call = call
             result = None
-            if is_direct := self._instance is not None and call.cause is None and spans.observer is None:
+            has_scope = spans.observer is not None or self._actors_app is not None
+            if is_direct := self._instance is not None and call.cause is None and not has_scope:
                 call, result = self._lend(call)
         if not is_direct:
             self.make(call, continues=False)
@@ -137,6 +149,10 @@ class Receiver(Handler):
     def note_abandoned(self) -> None:
         """Let the next calls queue up behind one that hangs, so that they too reach their time limit."""
         self._turn = threading.Lock()
+
+    def scope_of(self, call: Call) -> AbstractContextManager[Any]:
+        """Return what surrounds a call on this thread. The actor enters an application context on its own thread."""
+        return self._span_of(call) if call.cause is None else super().scope_of(call)
 
     def start(self, call: Call, activate: spans.Activate | None = None) -> object:
         """Begin one call, and return its future."""
@@ -229,7 +245,8 @@ class Receiver(Handler):
             return Raised(pykka.ActorDeadError("the call was withdrawn"))
         deactivate = None if activate is None else activate()
         try:
-            result = self._instance.on_receive(self.argument_of(call))
+            with nullcontext() if self._actors_app is None else self._actors_app.app_context():
+                result = self._instance.on_receive(self.argument_of(call))
         except BaseException as error:
             self._fail_here(call, error)
             return Raised(error)
@@ -248,6 +265,12 @@ class Receiver(Handler):
         self._context.copy().run(self.fail, call, error)
         if ends_actor:
             raise error
+
+
+def _inherit(context: Context) -> None:
+    """Set the variables of a context on this thread, except for those that on_start() has set."""
+    for variable in set(context) - set(copy_context()):
+        variable.set(context[variable])
 
 
 def _module_of(method: object) -> str:

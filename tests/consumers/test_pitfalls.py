@@ -3,7 +3,6 @@
 import asyncio
 from concurrent.futures import Future
 
-import flask
 import pytest
 
 import redpaxos.asyncio
@@ -36,25 +35,6 @@ def test_a_run_after_a_stop_warns_once(workers, caplog, is_async):
     for _ in range(2):
         run(workers.billing, is_async=is_async)
     assert caplog.text.count("get a new object from client.consumer()") == 1
-
-
-@pytest.mark.parametrize(
-    ("is_async", "options", "count"),
-    [
-        (False, {"concurrency": 1}, 0),
-        (False, {"concurrency": 2}, 1),
-        (False, {"time_limit": 60}, 1),
-        (True, {"concurrency": 2}, 1),
-        (True, {"time_limit": 60}, 0),
-    ],
-    ids=str,
-)
-def test_calls_that_can_overlap_in_a_context_of_flask_warn(workers, caplog, is_async, options, count):
-    run(workers.billing, is_async=is_async, **options)
-    assert "Flask" not in caplog.text
-    with flask.Flask("shop").app_context():
-        run(workers.billing, is_async=is_async, **options)
-    assert caplog.text.count("with app.app_context():") == count
 
 
 @pytest.mark.parametrize(

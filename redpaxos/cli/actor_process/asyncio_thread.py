@@ -3,13 +3,16 @@
 import asyncio
 import logging
 import threading
+import warnings
 from collections import deque
 from collections.abc import Callable, Coroutine
-from concurrent.futures import Future
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextlib import suppress
 from typing import Any
 
 from redpaxos.consumers.clock import grace_seconds
+from redpaxos.consumers.job import Options
+from redpaxos.consumers.offloading import begin_work, convert_stop_iteration, within_limit
 from redpaxos.support.stacks import describe_stack
 from redpaxos.support.text import printable
 from redpaxos.support.threads import start_thread
@@ -19,21 +22,38 @@ _log = logging.getLogger("redpaxos")
 _PING_SECONDS = 0.5
 # A worker for actors abandons a call at its time limit, so a coroutine is cancelled up to this much earlier.
 _LEAD_SECONDS = 0.25
+_SPARE_THREAD_COUNT = 32  # Calls that hang on threads must leave some for the others.
+
+
+def _loop_of_module() -> asyncio.AbstractEventLoop | None:
+    """Return the idle event loop of this thread, to which the clients belong that a module has opened at import."""
+    with suppress(RuntimeError), warnings.catch_warnings(action="ignore", category=DeprecationWarning):
+        loop = asyncio.get_event_loop()
+        if not (loop.is_closed() or loop.is_running()):
+            return loop
+    return None
 
 
 class AsyncioThread:
-    """An event loop on a thread of its own. `fail` gets a SystemExit of its tasks or callbacks that no call reports."""
+    """An event loop on a thread of its own. With `takes_over`, it is the creating thread's loop, if there is one.
 
-    def __init__(self, consumer: str, limit_seconds: float, fail: Callable[[BaseException], None]) -> None:
+    `fail` gets a SystemExit of its tasks or callbacks that no call reports.
+    """
+
+    def __init__(
+        self, consumer: str, options: Options, fail: Callable[[BaseException], None], *, takes_over: bool
+    ) -> None:
         self.stuck = ""  # A sentence that says that the loop is blocked far beyond the time limit.
         self.reported: deque[BaseException] = deque(maxlen=1000)  # The latest exits that have failed calls.
         self._consumer = consumer
-        self._limit_seconds = limit_seconds
+        self._limit_seconds = options.limit_seconds
         self._fail = fail
-        self._loop = asyncio.new_event_loop()
+        self._loop = (_loop_of_module() if takes_over else None) or asyncio.new_event_loop()
+        self._loop.set_default_executor(ThreadPoolExecutor(options.max_calls + _SPARE_THREAD_COUNT, "asyncio"))
+        convert_stop_iteration()
         self._closing = threading.Event()
         self._thread = start_thread("redpaxos-asyncio", self._run)
-        if limit_seconds:
+        if options.limit_seconds:
             start_thread("redpaxos-asyncio-watch", self._watch)
 
     def submit(self, coroutine: Coroutine[Any, Any, object]) -> Future[object]:
@@ -64,15 +84,9 @@ class AsyncioThread:
         self._loop.stop()
 
     async def _limited(self, coroutine: Any) -> object:
-        seconds = self._limit_seconds - min(self._limit_seconds / 10, _LEAD_SECONDS)
-        limit = asyncio.timeout(seconds or None)
-        try:
-            async with limit:
-                return await coroutine
-        except TimeoutError as error:
-            if not limit.expired():
-                raise
-            raise TimeoutError(f"the call exceeded its time limit of {self._limit_seconds:g} s") from error.__context__
+        if not (seconds := self._limit_seconds):
+            return await coroutine
+        return await within_limit(coroutine, begin_work(), seconds, min(seconds / 10, _LEAD_SECONDS))
 
     def _run(self) -> None:
         asyncio.set_event_loop(self._loop)

@@ -1,48 +1,18 @@
 """Run a worker's tasks for `consumer run --handler`, with what the command promises for every handler."""
 
-import asyncio
 import inspect
 import threading
 from collections.abc import Callable
-from concurrent.futures import Future, ThreadPoolExecutor
+from concurrent.futures import ThreadPoolExecutor
 from contextvars import Context, copy_context
-from functools import partial
-from typing import Any
 
 from redpaxos.cli.actor_process.asyncio_thread import AsyncioThread
 from redpaxos.cli.actor_process.handlers import is_async, may_be_async
 from redpaxos.consumers import tasks
 from redpaxos.consumers.calling import Handler
 from redpaxos.consumers.handlers import watching_actor
-from redpaxos.consumers.tasks import CURRENT_WORK
+from redpaxos.consumers.tasks import CURRENT_CALL
 from redpaxos.consumers.worker import Worker
-
-_SPARE_THREAD_COUNT = 32  # Calls that hang on threads must leave some for the others.
-
-
-class _TrackingExecutor(ThreadPoolExecutor):
-    """Notes each function of asyncio.to_thread() in its call, because a cancellation leaves that function running."""
-
-    def submit(self, function: Callable[..., Any], /, *arguments: Any, **keywords: Any) -> Future[Any]:
-        future = super().submit(_without_stop_iteration, partial(function, *arguments, **keywords))
-        if (work := CURRENT_WORK.get()) is not None:
-            work.futures.add(future)
-            future.add_done_callback(work.futures.discard)
-        return future
-
-
-def _without_stop_iteration(function: Callable[[], object]) -> object:
-    """Before Python 3.13, asyncio cannot put a StopIteration into a future, whose task would then wait forever."""
-    try:
-        return function()
-    except StopIteration as error:
-        raise RuntimeError("a function on a thread raised StopIteration") from error
-
-
-def set_executor(loop: AsyncioThread, concurrency: int) -> None:
-    """Let asyncio.to_thread() serve all concurrent calls."""
-    executor = _TrackingExecutor(concurrency + _SPARE_THREAD_COUNT, "asyncio")
-    loop.call_soon(lambda: asyncio.get_running_loop().set_default_executor(executor))
 
 
 def drive_tasks(loop: AsyncioThread, function: Callable[..., object], worker: Worker) -> None:
@@ -93,8 +63,8 @@ class _OnThreads:
                 token.var.reset(token)
 
     def _call(self, *arguments: object) -> object:
-        if (work := CURRENT_WORK.get()) is not None:
-            work.call.thread_id = threading.get_ident()
+        if (limited := CURRENT_CALL.get()) is not None:
+            limited.call.thread_id = threading.get_ident()
         try:
             result = self._function(*arguments)
         except RuntimeError as error:

@@ -1,0 +1,49 @@
+"""Calls that can overlap never share Flask's application context, which holds the database session."""
+
+import asyncio
+
+import flask
+import pytest
+
+import redpaxos.asyncio
+
+
+def contexts_of_calls(workers, *, is_async, **options):
+    """Return the `g` of the command, and those of three calls and a dead letter. Check that each was torn down."""
+
+    def note(*_):
+        seen.append(flask.g._get_current_object())
+
+    def handle(entry):
+        note()
+        if entry.revision == 3:
+            raise ValueError
+
+    async def handle_in_task(entry):
+        await asyncio.to_thread(handle, entry)
+
+    app, seen, closed = flask.Flask("shop"), [], []
+    app.teardown_appcontext(lambda _: closed.append(flask.g._get_current_object()))
+    options |= {"follow": False, "attempts": 1, "dead_letter": note}
+    workers.append(3)
+    with app.app_context():
+        if is_async:
+            asyncio.run(redpaxos.asyncio.Consumer(workers.billing).run(handle_in_task, **options))
+        else:
+            workers.billing.run(handle, **options)
+        own = flask.g._get_current_object()
+    assert set(map(id, closed)) == set(map(id, [own, *seen]))
+    return own, seen
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+@pytest.mark.parametrize("options", [{"concurrency": 2}, {"time_limit": 60}], ids=str)
+def test_each_call_that_can_overlap_has_a_context_of_its_own(workers, is_async, options):
+    own, seen = contexts_of_calls(workers, is_async=is_async, **options)
+    assert len(set(map(id, [own, *seen]))) == 5
+
+
+@pytest.mark.parametrize("is_async", [False, True])
+def test_serial_calls_stay_in_the_context_of_their_command(workers, is_async):
+    own, seen = contexts_of_calls(workers, is_async=is_async)
+    assert [each is own for each in seen] == [True] * 4
