@@ -135,3 +135,7 @@ class Kitchen:
 class FailsToStart(Kitchen):
     async def on_start(self):
         raise KeyError("DATABASE_URL")
+
+
+async def bury_on_a_thread(entry, error):
+    await asyncio.to_thread(bury_slowly, entry, error)

@@ -245,3 +245,11 @@ def test_one_instance_of_a_class_starts_before_the_worker_is_ready_and_stops_aft
 def test_a_class_whose_start_fails_creates_no_consumer(shop):
     worker = shop.run(f"{ASYNC}:FailsToStart")
     assert (worker.await_end(), "KeyError: 'DATABASE_URL'" in worker.last_line, shop.exists()) == (1, True, False)
+
+
+def test_the_thread_of_an_actors_async_dead_letter_holds_its_stream(shop, tmp_path):
+    shop.order("bad")
+    shop.run(f"{OWN}:cook", "--attempts", "1", "--dead-letter", f"{ASYNC}:bury_on_a_thread", "--time-limit", "2.5")
+    eventually(lambda: shop.exists() and errors_of(shop))
+    assert errors_of(shop)[0].startswith("AbandonedCallError")
+    (tmp_path / "go").touch()

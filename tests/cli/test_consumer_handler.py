@@ -311,3 +311,9 @@ def test_it_runs_on_another_transport(shop, tmp_path, monkeypatch):
             client.stream(shop.name).append("tea")
         worker.out.await_text("cooked tea")
         assert worker.end(signal.SIGTERM) == 0
+
+
+def test_a_command_gets_the_key_of_its_entry(shop):
+    ((tea,),) = shop.order("tea")
+    worker = Command(["consumer", "run", shop.name, "--prefix", shop.name, "--no-follow", "cat"], shop)
+    assert (worker.await_end(), json.loads(worker.out.read_text())) == (0, tea.to_dict() | {"key": tea.key})

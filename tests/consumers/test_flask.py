@@ -8,11 +8,15 @@ import pytest
 import redpaxos.asyncio
 
 
+def identity_of_context():
+    return flask.g.setdefault("identity", object())
+
+
 def contexts_of_calls(workers, *, is_async, **options):
-    """Return the `g` of the command, and those of three calls and a dead letter. Check that each was torn down."""
+    """Identify the contexts of the command, and of three calls and a dead letter. Check that each was torn down."""
 
     def note(*_):
-        seen.append(flask.g._get_current_object())
+        seen.append(identity_of_context())
 
     def handle(entry):
         note()
@@ -23,7 +27,7 @@ def contexts_of_calls(workers, *, is_async, **options):
         await asyncio.to_thread(handle, entry)
 
     app, seen, closed = flask.Flask("shop"), [], []
-    app.teardown_appcontext(lambda _: closed.append(flask.g._get_current_object()))
+    app.teardown_appcontext(lambda _: closed.append(identity_of_context()))
     options |= {"follow": False, "attempts": 1, "dead_letter": note}
     workers.append(3)
     with app.app_context():
@@ -31,7 +35,7 @@ def contexts_of_calls(workers, *, is_async, **options):
             asyncio.run(redpaxos.asyncio.Consumer(workers.billing).run(handle_in_task, **options))
         else:
             workers.billing.run(handle, **options)
-        own = flask.g._get_current_object()
+        own = identity_of_context()
     assert set(map(id, closed)) == set(map(id, [own, *seen]))
     return own, seen
 

@@ -14,6 +14,7 @@ Both
 `consumer run --handler`
     worker          starts the actors or an event loop, a client and a worker, and waits for a signal or a failure
     handlers        checks the actor class or the function, and creates a class for a plain function
+    module_context  gives the calls the context variables and decimal settings of the handler's module
     asyncio_thread  the event loop for a handler or a dead letter that is an `async def`
     tasks           runs the asyncio client's worker on that loop
     monitoring      the probes and the metrics
