@@ -82,6 +82,15 @@ def test_the_roles_of_an_actor_that_may_be_a_clone_send_nothing():
     assert {type(message).__name__ for message in stage.said} == {"LookForTwin", "RegisterStore", "AskReport"}
 
 
+def test_an_actor_that_may_be_a_clone_syncs_its_cluster_version_without_a_write_position():
+    storage = JournalStorage("n1", [])
+    storage.ignored = ()
+    MemoryStorage.write(storage, (PeerStore("n2/log", "store-of-n2"),), sync=True)
+    Stage(storage=storage, has_searched=False).drain()
+    assert storage.syncs == [True]
+    assert not storage.marks()
+
+
 def test_an_open_decree_discards_the_promise_of_a_store_that_another_member_knows_more_about():
     stage, group = started(kind=ProposerLoop), decree_group("who")
     meet(stage, "n2", "acceptor"), meet(stage, "n3", "acceptor")
