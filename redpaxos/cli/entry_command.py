@@ -14,7 +14,6 @@ from redpaxos.consumers.calling import Handler
 from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.failures import CommandError
 from redpaxos.consumers.handlers import UnusableHandlerError
-from redpaxos.decisions import key_of
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.published.announcements import chosen_text
 from redpaxos.paxos.values import Entry
@@ -34,9 +33,8 @@ class CommandHandler(Handler):
 
 
 def _line_of(entry: Entry, attempt: int) -> bytes:
-    """Return an entry as the JSON channels show it, with its key, and its attempt unless that is the first."""
+    """Return an entry as the JSON channels show it, with its attempt unless that is the first."""
     text = chosen_text(LOG, entry).replace(b"\n", b" ").replace(b"\r", b" ").removesuffix(b"}")
-    text += b',"key":"%s"' % key_of(entry.time, entry.revision).encode()
     return text + (b',"attempt":%d}\n' % attempt if attempt > 1 else b"}\n")
 
 

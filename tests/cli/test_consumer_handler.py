@@ -313,7 +313,8 @@ def test_it_runs_on_another_transport(shop, tmp_path, monkeypatch):
         assert worker.end(signal.SIGTERM) == 0
 
 
-def test_a_command_gets_the_key_of_its_entry(shop):
+def test_a_command_gets_both_parts_of_its_entrys_key(shop):
     ((tea,),) = shop.order("tea")
     worker = Command(["consumer", "run", shop.name, "--prefix", shop.name, "--no-follow", "cat"], shop)
-    assert (worker.await_end(), json.loads(worker.out.read_text())) == (0, tea.to_dict() | {"key": tea.key})
+    assert worker.await_end() == 0
+    assert "{time}-{revision}".format(**json.loads(worker.out.read_text())) == tea.key
