@@ -47,6 +47,7 @@ async def cook(entry):
             note("waiting")
             await asyncio.to_thread(await_file, "go")
         case "stubborn":
+            note("waiting")
             while not os.path.exists("go"):
                 with suppress(asyncio.CancelledError):
                     await _file("go")

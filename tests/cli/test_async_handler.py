@@ -114,7 +114,7 @@ def test_a_single_long_call_delays_no_commit_and_sigterm_lets_it_finish(shop, tm
 def test_a_hung_call_delays_the_exit_only_by_the_stop_timeout_and_keeps_its_streams(shop, value):
     shop.order("tea", value)
     worker = shop.run(COOK, "--concurrency", "2", "--stop-timeout", "0.1", "--ttl", "60")
-    worker.out.await_text("cooked tea")
+    eventually(lambda: {"cooked tea", "waiting"} <= set(worker.lines()))
     assert worker.end(signal.SIGTERM) == 0
     assert "entries may repeat" in worker.log.read_text()
     assert (shop.status().lag > 0, len(shop.status().workers)) == (True, 1)

@@ -10,6 +10,8 @@ items           each key's item and each session's keys; frees the memory of lar
 keys            the sorted index of all keys
 hidden          leaves the records of producers and consumers out of ranges, watches and prefix deletions
 consumers       the stored state of named consumers, which retention and metrics read
+old_consumers   that state as releases before 15 stored it, and its conversion
+stored_consumers  decodes a consumer's keys, in either form
 lifetimes       tracks when keys expire and how much time they have left
 history         the recent changes, and the watches on them
 dropped         summarizes the keys whose changes have been dropped from the history

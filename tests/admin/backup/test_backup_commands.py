@@ -27,7 +27,7 @@ def test_a_backup_counts_only_the_keys_of_the_program(redis_server, tmp_path):
         client.consumer("billing").run(lambda entry: None, follow=False)
         code, said = run(cluster, f"backup {tmp_path / 'backup'} --timeout 30")
         assert (code, said.split(",")[0]) == (0, "saved: keys 1")
-        assert opened(tmp_path / "backup").count(KeyRecord) == 3
+        assert opened(tmp_path / "backup").count(KeyRecord) == 5, "with one of the producer, and three of the consumer"
         with client.lock("door"):
             assert backup_of(client).summary.ephemeral_keys_left_out == 1
 

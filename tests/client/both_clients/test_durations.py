@@ -152,7 +152,8 @@ def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path, redpaxos_n
 
     with ExitStack() as stack:
         asyncio.run(main(stack))
-    for kind in set(filter(inspect.isclass, PUBLIC)) - called:
+    assert redpaxos.Retry(after=MINUTE).after == 60
+    for kind in set(filter(inspect.isclass, PUBLIC)) - called - {redpaxos.Retry}:
         assert not [name for name, method in methods_of(kind) if durations_in(method.__annotations__)], kind
 
 
