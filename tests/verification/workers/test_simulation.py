@@ -1,0 +1,39 @@
+"""The real worker obeys every rule of the simulation. `make prove` runs many more seeds."""
+
+import subprocess
+import sys
+
+import pytest
+
+from tests.verification.workers.simulation import run_workers
+
+_PRINT_CALLS = """
+from tests.verification.workers.simulation import simulate
+for seed in range(20):
+    print([(call.revisions, call.began) for calls in simulate(seed)[0].calls.values() for call in calls])
+"""
+
+
+def check(seeds):
+    for seed in seeds:
+        violation = run_workers(seed).violation
+        assert violation is None, f"seed {seed}: {violation}"
+
+
+def test_a_few_seeds_obey_the_rules():
+    check(range(12))
+
+
+@pytest.mark.slow
+@pytest.mark.timeout(300)
+def test_many_seeds_obey_the_rules():
+    check(range(300))
+
+
+@pytest.mark.slow
+def test_a_seed_makes_the_same_calls_in_every_process(monkeypatch, request):
+    outputs = set()
+    for hash_seed in "12":
+        monkeypatch.setenv("PYTHONHASHSEED", hash_seed)
+        outputs.add(subprocess.check_output([sys.executable, "-c", _PRINT_CALLS], cwd=request.config.rootpath))
+    assert len(outputs) == 1
