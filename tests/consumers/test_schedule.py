@@ -149,6 +149,18 @@ def test_the_pause_of_a_hanging_entry_doubles_each_time_that_its_worker_ends_fir
         assert bench.schedule.wake_time(bench.now) == bench.now
 
 
+def test_a_retry_of_an_erased_entry_waits_for_its_abandoned_call():
+    bench = Bench("aa", time_limit=1)
+    bench.schedule.abandon(call := bench.start(), 0)
+    bench.log[0] = Entry(1, 1, Ballot(1, "n1"), "", ERASED, stream="a")
+    assert bench.drain() == []
+    bench.schedule.adopt_edit("a", bench.schedule.backlogs["a"].straggler(), Straggler(1, 2), 0)
+    assert (bench.drain(), bench.state("a")) == ([], State.HELD)
+    bench.schedule.fail(call, KeyError(), 0)
+    bench.now = 1
+    assert bench.drain() == [2]
+
+
 def test_suspects_run_in_groups_and_those_of_a_dead_group_run_alone():
     for suspect, count in ((Suspect(1), 4), (Suspect(2), 1)):
         bench = Bench("abcdefghijklmnop", dict.fromkeys(range(1, 17), suspect), concurrency=16)
