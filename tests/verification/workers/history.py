@@ -6,6 +6,7 @@ a dead letter, skipped or erased.
 loss       No stored position is beyond an unfinished entry.
 order      A call follows the earlier entries of its lane and, without concurrency, of the log.
 overlap    A lane has one call at a time, unless a worker is lost or an operator skips a running call.
+delay      With concurrency and a free caller, a new entry waits for no other lane, unless there was a fault.
 repeats    Only the recent successes of a lost worker are repeated, and only a bounded number.
 attempts   Failures count across workers, and Retry, GiveUp and a skip are obeyed.
 parking    Only an entry without attempts left is parked, or becomes a dead letter.
@@ -29,6 +30,7 @@ RECENT_SECONDS = 2.5
 LONG_SECONDS = 3.0
 """A longer pause lets other streams pass."""
 
+_DELAY_SECONDS = 2.5
 _decode_straggler = msgspec.msgpack.Decoder(Straggler).decode
 
 
@@ -47,7 +49,7 @@ class Call:
 
 
 class History:
-    def __init__(self, loop, options, commit_count, *, has_one_worker):
+    def __init__(self, loop, options, commit_count):
         self.lanes = defaultdict(list)  # The revisions of each.
         self.lane_of = {}
         self.calls = defaultdict(list)  # By revision.
@@ -58,12 +60,14 @@ class History:
         self.retried_at = defaultdict(lambda: -inf)  # By stream, likewise.
         self.lost_at = {}  # By claim.
         self.death_count = 0  # The lost claims of workers that were not stopping.
+        self.disturbed_at = 0.0  # The end of the last fault.
+        self.is_shared = False  # Whether two workers have run at once.
         self._loop = loop
         self._require = loop.require
         self._options = options
-        self._has_one_worker = has_one_worker
         self._repeat_count = commit_count + (options.concurrency or 1) * (options.batch or 1)
         self._streams = {}
+        self._appended_at = {}
         self._repeats = Counter()  # By claim.
         self._kills = Counter()  # By revision.
 
@@ -72,6 +76,7 @@ class History:
         self.lanes[lane].append(entry.revision)
         self.lane_of[entry.revision] = lane
         self._streams[entry.revision] = entry.stream
+        self._appended_at[entry.revision] = self._loop.now
 
     def unfinished(self, lane):
         return [each for each in self.lanes[lane] if each not in self.finished and each not in self.skipped_at]
@@ -80,12 +85,20 @@ class History:
         """Return whether an entry may have to wait for an operator, because it has given up."""
         return any(isinstance(call.error, GiveUp) for call in self.calls[revision])
 
+    def is_counted(self, lane):
+        """Return whether a lane's count is exact. It is too high after an erasure, or the late success of a batch."""
+        calls = [call for each in self.lanes[lane] for call in self.calls[each]]
+        is_late = any(len(call.revisions) > 1 and not call.error and self._is_overdue(call) for call in calls)
+        return not is_late and self.erased_at.keys().isdisjoint(self.lanes[lane])
+
     # ---- calls -------------------------------------------------------------------------------------------------------
 
     def begin(self, worker, revisions, attempt):
         call = Call(worker, worker.claim, revisions, attempt, self._loop.now)
         self._require(len(revisions) <= (self._options.batch or 1), "order", f"the batch {revisions} is too long")
+        self._require(call.claim.exists, "overlap", f"{revisions} is called without a claim")
         for index, revision in enumerate(revisions):
+            self._check_delay(revision)
             self._check_order(revision, revisions[:index])
             self._check_overlap(call, revision)
             self._check_repeat(revision)
@@ -106,8 +119,9 @@ class History:
             call.ended = self._loop.now
 
     def note_kill(self, revision):
-        """Count a death that an entry has caused. An operator's retry lets it begin again."""
-        key = revision, self.retried_at[self._streams[revision]]
+        """Count a death that an entry has caused. An operator's retry, or a call that ends, lets it begin again."""
+        ended = [call for call in self.calls[revision] if call.is_done or self._is_overdue(call)]
+        key = revision, self.retried_at[self._streams[revision]], len(ended)
         self._kills[key] += 1
         most = min(self._options.attempts + 2, 4)
         self._require(self._kills[key] <= most, "deaths", f"{revision} has killed over {most} workers")
@@ -116,7 +130,7 @@ class History:
         lane = self.lane_of[revision]
         lanes = [lane]
         if not self._options.concurrency:
-            lanes += [each for each in self.lanes if self._has_one_worker or shard_of(each) == shard_of(lane)]
+            lanes += [each for each in self.lanes if not self.is_shared or shard_of(each) == shard_of(lane)]
         for other in lanes:
             passed = [each for each in self.unfinished(other) if each < revision and each not in earlier]
             may_pass = passed and other != lane and any(map(self._may_be_set_aside, self.lanes[other]))
@@ -125,11 +139,25 @@ class History:
     def _check_overlap(self, call, revision):
         for other in self.running:
             shared = [each for each in other.revisions if self.lane_of[each] == self.lane_of[revision]]
-            is_lost = other.worker is not call.worker and other.claim in self.lost_at
-            has_left = other.worker is not call.worker and not other.claim.exists
-            is_skipped = any(each in self.skipped_at for each in shared)
-            is_allowed = not shared or is_lost or has_left or (is_skipped and self._is_overdue(other))
+            is_lost = not other.claim.exists
+            # An abandoned call holds only its own entries. A loss repeats earlier ones, and a skip passes it.
+            is_passed = any(each in self.skipped_at for each in shared) or (is_lost and revision not in shared)
+            is_allowed = not shared or (is_lost and other.worker is not call.worker)
+            is_allowed |= is_passed and self._is_overdue(other)
             self._require(is_allowed, "overlap", f"{revision} is called during the call for {other.revisions}")
+
+    def _check_delay(self, revision):
+        since = self._loop.now - _DELAY_SECONDS
+        is_calm = max([self.disturbed_at, *self.lost_at.values()]) < since - RECENT_SECONDS
+        if self.calls[revision] or self._appended_at[revision] > since or not is_calm:
+            return
+        earlier = [self.calls[each] for each in self.lanes[self.lane_of[revision]] if each < revision]
+        if all(calls and calls[-1].ended < since and calls[-1].is_done and not calls[-1].error for calls in earlier):
+            recent = {call for calls in self.calls.values() for call in calls if call.ended > since}
+            busy_count = (
+                sum(min(each.ended, self._loop.now) - max(each.began, since) for each in recent) / _DELAY_SECONDS
+            )
+            self._require(busy_count >= self._options.concurrency / 2, "delay", f"{revision} has waited for long")
 
     def _check_repeat(self, revision):
         last = self.calls[revision][-1] if self.calls[revision] else None

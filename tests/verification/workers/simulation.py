@@ -5,7 +5,6 @@ bad entries remain, and these rules must come to hold. In the third, everything 
 
 progress   Each lane is finished, in a call, or parked for a reason that lasts, unless the consumer says it is blocked.
 counts     The status has the right number of entries behind each parked one.
-delay      A new entry waits for no other lane.
 """
 
 from contextlib import suppress
@@ -32,7 +31,6 @@ from tests.verification.workers.history import LONG_SECONDS, RECENT_SECONDS, His
 from tests.verification.workers.loop import Bell, Lock, Loop, Process
 
 _LIMIT_SECONDS = 0.5
-_DELAY_SECONDS = 2.0
 _PHASE_SECONDS = 120.0
 # What a call for a bad entry can do: how long it takes, and what it raises.
 _OUTCOMES = {
@@ -162,7 +160,7 @@ class _Run:
         )._replace(abandons=has_limit)
         self._commit_count = rng.choice((6, 1000))
         self._wanted_count = rng.choice((1, 1, 2, 3))
-        self.history = History(self.loop, self.options, self._commit_count, has_one_worker=self._wanted_count == 1)
+        self.history = History(self.loop, self.options, self._commit_count)
         self._operator = Consumer(self.store.client(Process(-1)), self.log, NAME)
         self._streams = [f"order/{number}" for number in range(rng.choice((1, 3, 12)))]
         self._outcomes = rng.sample(sorted(_OUTCOMES), rng.randint(1, 5))
@@ -254,6 +252,7 @@ class _Run:
     def fill(self):
         while len(self._staying()) < self._wanted_count:
             self._workers.append(_Worker(self, len(self._workers)))
+        self.history.is_shared |= sum(not each.process.is_dead for each in self._workers) > 1
 
     def _staying(self):
         return [each for each in self._workers if not each.process.is_dead and each.stopped_at == inf]
@@ -283,6 +282,7 @@ class _Run:
     def _retry(self, stream=None):
         streams = [stream] if stream else [each.stream for each in self.log.entries]
         self.history.retried_at |= dict.fromkeys(streams, inf)
+        self.history.disturbed_at = max(self.history.disturbed_at, self.loop.now)
         self._operator.retry(stream)
         self.history.retried_at |= dict.fromkeys(streams, self.loop.now)
 
@@ -318,6 +318,7 @@ class _Run:
         self._disturb()
         self._await(self._why_unsettled)
         self._probe()
+        self._await(self._why_unsettled)
         self._is_fixed = True
         self.store.room_count = inf
         self._await(self._why_unsettled)
@@ -331,9 +332,14 @@ class _Run:
         self.fill()
         for event in rng.choices([self._publish] * 3 + rng.sample(faults, rng.randint(1, 6)), k=20):
             self.loop.sleep(rng.choice((0.02, 0.3, 1.5)) * rng.random())
+            if event not in (self._publish, self._hang):
+                lasts = event in (self._fill_the_store, self._crash_in_a_commit, self._delay_a_write)
+                self.history.disturbed_at = max(self.history.disturbed_at, inf if lasts else self.loop.now)
             event()
         for worker in self._workers:
             worker.process.faults.clear()
+        if self.store.room_count == inf:
+            self.history.disturbed_at = min(self.history.disturbed_at, self.loop.now)
 
     def _await(self, find_problem):
         deadline = self.loop.now + _PHASE_SECONDS
@@ -353,8 +359,7 @@ class _Run:
             if not own or not self._stays_parked(own[0]):
                 return "progress", f"{left[0]} is unfinished in {status}"
             behind = [each for each in history.lanes[lane] if each > own[0].revision]
-            is_known = not status.lag and history.erased_at.keys().isdisjoint(history.lanes[lane])
-            if is_known and own[0].backlog != len(behind):
+            if not status.lag and history.is_counted(lane) and own[0].backlog != len(behind):
                 return "counts", f"{behind} are behind {own[0]}"
         if self._is_fixed and status.blocked:
             return "progress", f"there is room for {status}"
@@ -366,17 +371,10 @@ class _Run:
         return is_bad or is_final or not self.options.retry_seconds
 
     def _probe(self):
-        """Check that a new stream is served quickly. The bad entries may still kill a worker, or keep its caller."""
+        """Publish to a new stream, beside the bad entries."""
         self.loop.sleep(RECENT_SECONDS)
-        began = self.loop.now
-        revision = self._append("probe")
-        self.loop.sleep(_DELAY_SECONDS)
-        history = self.history
-        is_calm = max(history.lost_at.values(), default=-inf) < began - 2 * RECENT_SECONDS
-        slow = [call for calls in history.calls.values() for call in calls if call.ended > max(began, call.began + 0.2)]
-        has_caller = self.options.concurrency > len(slow) and not self.options.max_calls
-        if is_calm and (has_caller or not slow) and self.options.concurrency and self.store.room_count == inf:
-            self.loop.require(revision in history.finished, "delay", f"{revision} has waited since {began:.3f} s")
+        self._append("probe")
+        self.loop.sleep(2.0)
 
     def _why_unfinished(self):
         status = self._operator.status()
