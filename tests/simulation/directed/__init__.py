@@ -6,8 +6,6 @@ response: checkers of the feature's guarantees judge the run.
 running     a run with a script, and the loss or delay of selected messages
 backups     backups that overlap with trims and restarts
 clocks      a correction of the clocks that no poll confirms
-consumers   workers with random options that join, fail and stop
-crashes     workers that crash, freeze and are deployed while calls hang
 erasures    replicas that lack an erasure, and copies that a wipe could miss
 producers   producers that resume after a trim
 restores    polls, restarts and decrees during a restore

@@ -14,7 +14,7 @@ from tests.recipes.simulation import run as run_recipe
 from tests.simulation.answers import run_takeovers
 from tests.simulation.bottlenecks import run_bottleneck
 from tests.simulation.classes.running import run as run_classes
-from tests.simulation.directed import backups, clocks, consumers, crashes, erasures, producers, restores
+from tests.simulation.directed import backups, clocks, erasures, producers, restores
 from tests.simulation.erasures.running import run as run_erasures
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
@@ -32,6 +32,7 @@ from tests.simulation.wrong_clocks import ClockSimulation, plan_with_wrong_clock
 from tests.verification.mutations.catalogue import classes
 from tests.verification.mutations.catalogue.all import BY_NAME
 from tests.verification.mutations.mutant import Mutant, mutated
+from tests.verification.workers.simulation import run_workers
 
 SEED_COUNT = 400
 RECIPE_SEED_COUNT = 100
@@ -80,10 +81,6 @@ _directed = partial(Feature, seed_count=24)
 DIRECTED = _by_name(
     _directed(backups.overtaken_backups, ("admin.backup.", "paxos.requests.backups")),
     _directed(clocks.unconfirmed_correction, ("paxos.consensus.majority_clock",)),
-    Feature(consumers.bad_entries, ("consumers.",)),
-    Feature(consumers.changing_workers, ("consumers.",)),
-    _directed(consumers.lost_worker, ("consumers.",)),
-    Feature(crashes.hanging_calls, ("consumers.",)),
     _directed(erasures.erasure_lost_during_a_backup, ("admin.backup.",)),
     _directed(erasures.free_pages, (*_WIPES, "actors.storage.")),
     _directed(erasures.outdated_heartbeat, ("paxos.replica.erasure_barrier",)),
@@ -122,6 +119,7 @@ FEATURES = {
     "restores": Feature(run_on_slow_links, ("paxos.",)),
     "reduced": Feature(lambda seed: run_checked(seed)[0], ("paxos.",)),
     "streams": Feature(lambda seed: run(plan=plan_on_disk(seed)), ("paxos.", "actors.storage.")),
+    "workers": Feature(run_workers, ("consumers.",), seed_count=1000),
 }
 
 
