@@ -137,6 +137,16 @@ def test_a_skip_during_a_retry_waits_for_that_call():
     assert bench.drain() == [2]
 
 
+def test_a_skip_that_arrives_late_is_no_retry_of_the_next_entry():
+    bench = Bench("aa", attempts=1)
+    bench.drain({1: KeyError()})
+    parked = bench.schedule.backlogs["a"].straggler()
+    bench.now = 60
+    assert bench.drain({2: GiveUp()}) == [1, 2]
+    bench.schedule.adopt_edit("a", parked, Straggler(2, 2), bench.now)
+    assert (bench.drain(), bench.state("a")) == ([], State.PARKED)
+
+
 def test_the_pause_of_a_hanging_entry_doubles_each_time_that_its_worker_ends_first():
     bench = Bench("a", time_limit=1)
     for seconds in (60, 120, 240):
