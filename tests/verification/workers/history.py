@@ -61,7 +61,7 @@ class History:
         self.lost_at = {}  # By claim.
         self.death_count = 0  # The lost claims of workers that were not stopping.
         self.disturbed_at = 0.0  # The end of the last fault.
-        self.is_shared = False  # Whether two workers have run at once.
+        self.is_shared = False  # Whether two workers have divided the shards. A dead one counts for its ttl.
         self._loop = loop
         self._require = loop.require
         self._options = options

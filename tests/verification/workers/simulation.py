@@ -252,7 +252,8 @@ class _Run:
     def fill(self):
         while len(self._staying()) < self._wanted_count:
             self._workers.append(_Worker(self, len(self._workers)))
-        self.history.is_shared |= sum(not each.process.is_dead for each in self._workers) > 1
+        present = [each for each in self._workers if not each.process.is_dead or (each.claim and each.claim.exists)]
+        self.history.is_shared |= len(present) > 1
 
     def _staying(self):
         return [each for each in self._workers if not each.process.is_dead and each.stopped_at == inf]
