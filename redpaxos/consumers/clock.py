@@ -52,7 +52,8 @@ class Clock:
             self._dispatcher.fail(error)
 
     def _tick(self, bell: Bell) -> None:
-        dispatcher, schedule = self._dispatcher, self._dispatcher.schedule
+        dispatcher = self._dispatcher
+        schedule = self._dispatcher.schedule
         with dispatcher.lock:
             now = monotonic()
             schedule.wake(now)

@@ -96,7 +96,8 @@ class Dispatcher:
         with self.lock:
             now = monotonic()
             is_open = now < self._open_until and not self.halted.outcomes
-            if is_open and (following := schedule.follow(call, now)) is not None:
+            following = schedule.follow(call, now) if is_open else None
+            if following is not None:
                 return following
             self._succeed(call, now)
             following = None if call.is_abandoned or self._recorded else self._take(now, takes_retries=True)
@@ -202,7 +203,8 @@ class Dispatcher:
             return None
         call = None
         while call is None and not self._recorded:
-            if self.is_paused or (entry := self.schedule.peek(now, takes_retries=takes_retries)) is None:
+            entry = None if self.is_paused else self.schedule.peek(now, takes_retries=takes_retries)
+            if entry is None:
                 return None
             call = self.schedule.start(entry, now)
             if call.is_recorded:

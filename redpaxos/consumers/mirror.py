@@ -40,7 +40,8 @@ class Mirror:
 
     def read_edited(self, stored: StoredConsumer, shards: Collection[int]) -> list[StreamKey]:
         """Read the keys of these shards that may have been edited since the last update()."""
-        keys, timeout = self._job.keys, self._job.request_seconds
+        keys = self._job.keys
+        timeout = self._job.request_seconds
         if stored.edit_count == self.edit_count:
             return []
         if stored.edit_count != self.edit_count + 1 or stored.last_edit is None:
@@ -114,7 +115,8 @@ class Mirror:
     def _set(self, record: Record, name: str, straggler: Straggler | None) -> Straggler | None:
         """Note what a key holds, and return what it held."""
         number = record.shard_of(name)
-        keys, tally = self._keys[number], self._tallies[number]
+        keys = self._keys[number]
+        tally = self._tallies[number]
         if (old := keys.pop(name, None)) is not None:
             tally.add(old, -1)
         if straggler is not None:
@@ -126,7 +128,8 @@ class Mirror:
     def _log_parked(self, record: Record, names: Iterable[str], changes: Changes, known: Changes) -> None:
         """Log the streams that have just been parked. Only now can an operator follow the advice."""
         for name in names:
-            old, new = known[name], changes[name]
+            old = known[name]
+            new = changes[name]
             was_parked = old is not None and new is not None and old.error and old.position == new.position
             if new is not None and new.error and not was_parked:
                 self._failure_log.note_parked(record.stream_of(name), new.position, new.error)

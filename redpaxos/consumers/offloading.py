@@ -62,7 +62,8 @@ async def within_limit(awaitable: Awaitable[object], work: Work, seconds: float,
 
 @cache
 def _install_wrappers() -> None:
-    add_done_callback, construct = Future.add_done_callback, Process.__init__
+    add_done_callback = Future.add_done_callback
+    construct = Process.__init__
 
     def note_future(future: Future[Any], fn: Callable[[Future[Any]], object]) -> None:
         if (work := _current.get()) is not None:

@@ -216,7 +216,8 @@ class Receiver(Handler):
     # ---- on the actor's thread ---------------------------------------------------------------------------------------
 
     def _receive_many(self, call: Call) -> tuple[Call, object]:
-        dispatcher, actor = self.dispatcher, self._instance
+        dispatcher = self.dispatcher
+        actor = self._instance
         if (dispatcher.halted.done() and self._put_back(call)) or not dispatcher.take_over(call):
             return call, None
         has_no_message = actor.actor_inbox.empty

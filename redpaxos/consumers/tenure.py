@@ -79,7 +79,8 @@ class Tenure:
         self._feed.close()
 
     def _needs_commit(self) -> bool:
-        dispatcher, schedule = self._dispatcher, self._schedule
+        dispatcher = self._dispatcher
+        schedule = self._schedule
         if dispatcher.needs_commit or self._changed.outcomes or schedule.is_far_ahead:
             return True
         if dispatcher.halted.outcomes:
@@ -94,8 +95,10 @@ class Tenure:
 
     def _read(self) -> StoredConsumer:
         """Return the consumer for a commit to change. Until that commit succeeds, no copy is kept."""
-        job, fresh = self._job, self._schedule.fresh
-        stored, self._stored = self._stored, None
+        job = self._job
+        fresh = self._schedule.fresh
+        stored = self._stored
+        self._stored = None
         if self._is_unsure:
             job.keys.void_writes(self._claim, job.request_seconds)
             self._mirror.edit_count = -1
@@ -121,7 +124,8 @@ class Tenure:
 
     def _adopt(self, stored: StoredConsumer) -> None:
         """Follow the edits, and the changes of the worker's shards, even those of a write with an unknown outcome."""
-        schedule, token = self._schedule, self._claim.token
+        schedule = self._schedule
+        token = self._claim.token
         own = shares.shards_of(stored.record, token)
         kept = own & schedule.fresh.shards
         edited = self._mirror.read_edited(stored, kept)
@@ -142,7 +146,9 @@ class Tenure:
 
     def _commit(self) -> bool:
         """Store the schedule, and bring the shards up to date. Return False if another write came first."""
-        dispatcher, schedule, token = self._dispatcher, self._schedule, self._claim.token
+        dispatcher = self._dispatcher
+        schedule = self._schedule
+        token = self._claim.token
         stored = self._read()
         self._adopt(stored)
         record = self._at_start(stored.record)
@@ -158,9 +164,12 @@ class Tenure:
                 dispatcher.pause()  # No call may start for a shard that is being released.
             schedule.changed.update(self._mirror.unsaved)
             changes = shares.take_changes(schedule)
-            handled_count, running_count = schedule.uncommitted_count, len(schedule.running)
-            position, has_tried = schedule.fresh.position, not schedule.untried
-            recorded, outcomes = dispatcher.unrecorded.copy(), dispatcher.late_outcomes.copy()
+            handled_count = schedule.uncommitted_count
+            running_count = len(schedule.running)
+            position = schedule.fresh.position
+            has_tried = not schedule.untried
+            recorded = dispatcher.unrecorded.copy()
+            outcomes = dispatcher.late_outcomes.copy()
         written = None
         try:
             written = self._write(stored, record, changes)
@@ -198,7 +207,8 @@ class Tenure:
         return replace(record, seeks_start=False, hold=0)
 
     def _marks(self, stored: StoredConsumer, *, is_stopping: bool) -> Marks:
-        dispatcher, schedule = self._dispatcher, self._schedule
+        dispatcher = self._dispatcher
+        schedule = self._schedule
         gives_way = 0 < self._job.options.max_calls <= len(schedule.abandoned) and len(stored.workers) > 1
         is_leaving = gives_way or is_stopping
         slow = [
@@ -237,7 +247,9 @@ class Tenure:
 
         Writing the record wakes every worker and makes their own such writes fail, so a progress key is preferred.
         """
-        keys, claim, timeout = self._job.keys, self._claim, self._job.request_seconds
+        keys = self._job.keys
+        claim = self._claim
+        timeout = self._job.request_seconds
         if record == stored.record:
             return stored.revision
         own = shares.shards_of(record, claim.token)
@@ -254,7 +266,8 @@ class Tenure:
 
     def _continue(self, stored: StoredConsumer, recorded: list[Call], *, needs_commit: bool) -> None:
         """Let calls start after a successful commit."""
-        schedule, now = self._schedule, monotonic()
+        schedule = self._schedule
+        now = monotonic()
         key_count = sum(shard.summary.count for shard in stored.record.shards if shard.summary is not None)
         is_refused = bool(self._mirror.unsaved) and not needs_commit  # New shards have yet to try.
         lacks_room = is_refused and len(encode(stored.record.unsaved)) >= self._straggler_bytes
