@@ -44,10 +44,11 @@ def edit_streams(
     return len(changed | edited.keys())
 
 
-def resumed(straggler: Straggler, position: int) -> Straggler:
-    """Return a stream without its failure, at its own position or a later one."""
-    count = straggler.count if position == straggler.position else straggler.behind_count
-    return replace(straggler, position=position, count=count, failure=None, single_end=0)
+def resumed(straggler: Straggler, position: int, passed_count: int) -> Straggler:
+    """Return a stream without its failure, at a position that passes this many of its entries."""
+    return replace(
+        straggler, position=position, count=max(0, straggler.count - passed_count), failure=None, single_end=0
+    )
 
 
 def _edit_keys(keys: ConsumerKeys, record: Record, edit: Edit, found: Iterator[StreamKey], timeout: float) -> list[str]:

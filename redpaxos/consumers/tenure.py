@@ -299,7 +299,7 @@ class Tenure:
                 if each.position not in own:
                     continue
                 if failure is None:
-                    edited[name] = resumed(each, max(own) + 1)
+                    edited[name] = resumed(each, max(own) + 1, len(own) - own.index(each.position))
                 elif each.failure is not None and each.failure.is_abandoned:
                     edited[name] = replace(each, failure=failure)
             return edited

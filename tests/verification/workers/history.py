@@ -86,10 +86,8 @@ class History:
         return any(isinstance(call.error, GiveUp) for call in self.calls[revision])
 
     def is_counted(self, lane):
-        """Return whether a lane's count is exact. It is too high after an erasure, or the late success of a batch."""
-        calls = [call for each in self.lanes[lane] for call in self.calls[each]]
-        is_late = any(len(call.revisions) > 1 and not call.error and self._is_overdue(call) for call in calls)
-        return not is_late and self.erased_at.keys().isdisjoint(self.lanes[lane])
+        """Return whether a lane's count is exact. It is too high after an erasure."""
+        return self.erased_at.keys().isdisjoint(self.lanes[lane])
 
     # ---- calls -------------------------------------------------------------------------------------------------------
 
