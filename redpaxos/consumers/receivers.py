@@ -235,6 +235,9 @@ class Receiver(Handler):
                 return call, None
             if (following := dispatcher.advance(call)) is None:
                 return call, None
+            if following.cause is not None:  # A dead letter is not for the actor.
+                self._put_back(following)
+                return call, None
             call = following
             self.call = call
 

@@ -178,3 +178,22 @@ def test_an_unusable_function_is_rejected_before_the_consumer_exists(workers, cl
         with pytest.raises(RejectedError, match="dead_letter"):
             workers.billing.run(print, dead_letter=function, follow=False)
     assert client.consumers() == []
+
+
+def test_an_actor_that_is_busy_with_good_entries_gets_no_call_of_a_dead_letter(workers, client):
+    class Kitchen(pykka.ThreadingActor):
+        def on_receive(self, entry):
+            calls.append(entry.revision)
+            client.end_revision()  # Meanwhile the worker reads the failed entries again.
+            if entry.value == "bad":
+                raise KeyError
+
+    calls, dead = [], []
+    client.append_to_streams({f"order/{number}": ["good" if number % 20 else "bad"] for number in range(200)})
+    actor = Kitchen.start()
+    try:
+        options = {"concurrency": 1, "attempts": 1, "follow": False}
+        workers.billing.run(actor.ask, dead_letter=lambda entry, _: dead.append(entry), **options)
+    finally:
+        actor.stop()
+    assert (len(calls), len(dead), list(workers.status().parked)) == (200, 10, [])
