@@ -3,8 +3,11 @@
 import itertools
 import json
 import math
+import os
 import re
 import sqlite3
+import subprocess
+import sys
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -88,6 +91,25 @@ def test_each_child_of_celery_connects_for_itself(nodes, tmp_path):
             eventually(lambda: sorted(entry.id for entry in client.log()) == list("abc"), 60)
 
 
+TWO_TESTS = """
+@pytest.mark.parametrize("item", ["tea", "pie"])
+def test_an_order_is_placed(nodes, item):
+    from tests.helpers.cluster import eventually
+
+    eventually(lambda: orders.place("order-1", item) == 201)
+    assert [entry.value for entry in nodes.connect().log(needs_quorum=True)] == [item]
+"""
+
+
+def test_the_cached_client_works_in_a_second_test(tmp_path, request):
+    (tmp_path / "orders.py").write_text(block_with(PAGE, "functools.cache"))
+    (tmp_path / "test_orders.py").write_text(block_with(PAGE, "pytest.fixture") + TWO_TESTS)
+    command = [sys.executable, "-m", "pytest", "-q", "-p", "redpaxos.simulation.pytest_plugin"]
+    environment = os.environ | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "PYTHONPATH": str(request.config.rootpath)}
+    run = subprocess.run(command, cwd=tmp_path, env=environment, capture_output=True, text=True, check=False)
+    assert "2 passed" in run.stdout, run.stdout + run.stderr
+
+
 # ---- the outbox ------------------------------------------------------------------------------------------------------
 
 
@@ -116,6 +138,24 @@ def outbox(request, tmp_path):
         yield load
         for connection in opened:
             connection.close()
+
+
+def test_the_relays_work_for_a_row_does_not_grow_with_the_backlog(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    exec(block_with(PAGE, "def relay").partition("with redpaxos")[0], page := {})
+
+    def steps_for_a_row(backlog):
+        shop.set_progress_handler(None, 0)
+        for _ in range(backlog):
+            page["order"]("tea")
+        steps = []
+        shop.set_progress_handler(lambda: steps.append(1), 1)
+        page["relay"](SimpleNamespace(propose=lambda *_, **__: None))
+        return len(steps) / backlog
+
+    with closing(page["shop"]) as shop:
+        shop.executescript("PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY")
+        assert steps_for_a_row(1000) < 2 * steps_for_a_row(100)
 
 
 class KilledError(Exception):
