@@ -14,8 +14,8 @@ from tests.helpers.needs import find_postgresql
 
 
 @contextmanager
-def postgresql_server(*, syncs=False):
-    """Run a server that listens only on a Unix socket, and yield the socket's directory."""
+def postgresql_server(*, syncs=False, port=None):
+    """Run a server that listens on a Unix socket, and on 127.0.0.1 if it has a port. Yield the socket's directory."""
     programs = find_postgresql()
     with tempfile.TemporaryDirectory() as directory:
         options = {"cwd": directory}
@@ -24,8 +24,10 @@ def postgresql_server(*, syncs=False):
             options["user"] = "nobody"
         initdb = [programs / "initdb", "--no-sync", "--no-locale", "-EUTF8", "-Atrust", "-Upostgres", "data"]
         subprocess.run(initdb, check=True, stdout=subprocess.DEVNULL, **options)
-        command = [programs / "postgres", "-D", "data", f"--fsync={syncs}", "-h", "", "-k", directory]
-        probe = [programs / "pg_isready", "-q", "-h", directory, "-Upostgres"]
+        where = ["-p", str(port)] if port else []
+        host = "127.0.0.1" if port else ""
+        command = [programs / "postgres", "-D", "data", f"--fsync={syncs}", "-h", host, "-k", directory, *where]
+        probe = [programs / "pg_isready", "-q", "-h", directory, "-Upostgres", *where]
         with subprocess.Popen(command, **options) as server:
             try:
                 wait_until(lambda: subprocess.run(probe, check=False).returncode == 0, "PostgreSQL starts", 60)

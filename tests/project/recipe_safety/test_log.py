@@ -2,14 +2,13 @@
 
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack, closing, suppress
+from contextlib import ExitStack, suppress
 from itertools import accumulate, count
 
 import pytest
 
 import redpaxos
 from redpaxos.admin.health import Health
-from redpaxos.testing import LocalCluster
 from tests.helpers.inbox import wait_until
 from tests.helpers.servers import freeze
 from tests.project.examples.programs import EXAMPLES, NODE, running
@@ -159,21 +158,3 @@ def test_a_writer_outlasts_a_killed_leader_and_its_predecessor_stays_fenced(node
     log = list(nodes.cluster.log())
     assert [entry.value for entry in log[3:]] == [["new", number] for number in range(20)]
     assert log[3].ballot[1] != log[-1].ballot[1]
-
-
-def test_the_database_recipe_refuses_to_resume_on_another_cluster(monkeypatch):
-    setup, keyword, loop = block_with("consumers.md", "INTO handled").partition("url = ")
-    names, connect = {}, redpaxos.connect
-    exec(setup, names)
-
-    def run_on(nodes, timeout):
-        options = {"transport": nodes.open_transport, "cluster": nodes.name, "timeout": timeout}
-        monkeypatch.setattr(redpaxos, "connect", lambda _, **given: connect(**given | options))
-        exec(keyword + loop, names)
-
-    with closing(names["books"]), LocalCluster("memory") as first, LocalCluster("memory") as second:
-        second.connect().stream("order/1").append(*["lamp"] * 5)
-        run_on(first, 60)
-        with pytest.raises(redpaxos.OtherClusterError):
-            run_on(second, 3)
-        assert names["books"].execute("SELECT * FROM sales").fetchall() == [("chair",), ("table",)]

@@ -118,13 +118,13 @@ def test_two_unordered_copies_apply_an_entry_once_that_a_later_one_has_passed(da
     assert set(final_rows(database, projection(unordered=True), "sales")) == {("table", "chair")}
 
 
-def test_storing_the_last_revision_loses_an_entry_that_a_later_one_has_passed(database):
-    if_higher = "SELECT * FROM (SELECT ? AS new, ?) AS own WHERE new > (SELECT coalesce(max(revision), 0) FROM handled)"
-    source = projection(unordered=True).replace("VALUES (?, ?)", if_higher)
+def test_storing_the_last_key_loses_an_entry_that_a_later_one_has_passed(database):
+    if_higher = "SELECT * FROM (SELECT ? AS new) AS own WHERE new > (SELECT coalesce(max(key), '') FROM handled)"
+    source = projection(unordered=True).replace("(key) VALUES (?)", f"(key) {if_higher}")
     assert ("table",) in final_rows(database, source, "sales")
 
 
-def test_a_revision_that_is_not_unique_applies_an_entry_twice(database):
+def test_a_key_that_is_not_unique_applies_an_entry_twice(database):
     source = projection().replace(" PRIMARY KEY", "")
     assert any(rows.count("chair") == 2 for rows in final_rows(database, source, "sales"))
 
