@@ -71,7 +71,7 @@ def test_a_node_whose_class_changed_before_the_conversion_recovers_with_its_prev
 def test_the_runs_cover_deployments_conversions_and_stale_changes():
     """Runs clusters until each situation has occurred. A stale change is rare; the first seed has one."""
     fired = Counter()
-    for seed in (306, *range(400)):
+    for seed in (79, *range(400)):
         result = run(seed)
         assert result.violation is None, result.report()
         fired += result.fired
