@@ -97,7 +97,7 @@ MUTANTS = (
     ),
     Mutant(
         "a consumer takes a call that reached its time limit for a success",
-        "_Tasks._finish_in_time",
+        "within_limit",
         "if not limit.expired():",
         "if limit.expired():\n    return\nelse:",
         LOSS,
