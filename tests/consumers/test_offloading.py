@@ -85,6 +85,7 @@ def test_a_timed_out_call_holds_its_stream_until_its_work_ends_and_is_then_retri
         await run
 
     calls, billing = [], redpaxos.asyncio.Consumer(workers.billing)
+    anyio.run(anyio.sleep, 0)  # Otherwise the first call imports anyio's backend, and may time out before its work.
     workers.drain()
     workers.append(1, 2)
     asyncio.run(main())

@@ -38,9 +38,7 @@ def test_a_thread_is_abandoned_at_its_time_limit_and_not_called_again(workers, r
     workers.drain(retry_parked=0.01)
     found = parked(workers)
     released.set()
-    workers.until(lambda _: any(call.worker == 0 for call in workers.calls))
-    for revision, _ in found:
-        workers.billing.skip(revision)
+    workers.until(lambda status: not status.parked)
     workers.drain()
     workers.check()
     assert found == [(1, "AbandonedCallError")]
@@ -66,10 +64,12 @@ def test_asyncio_abandons_a_returned_future_at_the_time_limit(workers, client, k
     workers.append(2, 2)
     billing = redpaxos.asyncio.Client(client).consumer("billing")
     asyncio.run(billing.run(handle, time_limit=0.05, batch=batch, follow=False))
+    found = parked(workers)
     for future in futures:
         getattr(future, settle)(None)
     assert len(futures) == (1 if batch else 2)
-    assert parked(workers) == [(1, "AbandonedCallError"), (3, "AbandonedCallError")]
+    assert found == [(1, "AbandonedCallError"), (3, "AbandonedCallError")]
+    workers.until(lambda status: not status.parked)
 
 
 def test_a_new_deploy_retries_parked_entries_without_waiting_for_the_interval(workers):

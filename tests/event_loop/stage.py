@@ -22,7 +22,7 @@ from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.quorum import majority
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.paxos.storage.formats import RELEASE, Releases
 from redpaxos.paxos.storage.records import Marked, PeerStore, Record
 from redpaxos.storage.base import StorageError
 from redpaxos.storage.memory import MemoryStorage
@@ -121,6 +121,8 @@ class Stage(Host):
         self.journal: list[Act] = storage.journal if storage else []
         self.node = node
         self.storage = storage or JournalStorage(node, self.journal)
+        if storage is None:
+            self.storage.write(Releases().turn_to(RELEASE), sync=True)
         self.reader = FrameReader(CODEC)
         self.transport = JournalTransport(self.journal)
         self.timers = HandTimers()

@@ -14,7 +14,7 @@ from redpaxos.support.threads import OWN_FLAG
 
 ROOT = Path(__file__).resolve().parents[2]
 ACTOR = ROOT / "redpaxos/event_loop/node_actor.py"
-CALLERS = [ROOT / f"redpaxos/consumers/{name}.py" for name in ("handlers", "receivers", "hand_off", "actor_worker")]
+CALLERS = [ROOT / f"redpaxos/consumers/{name}.py" for name in ("handlers", "receivers", "calling", "actor_worker")]
 TEXTBOOK = ROOT / "actors"
 DEADLINE_SECONDS = 30
 

@@ -129,8 +129,8 @@ def test_the_format_of_a_later_version_is_refused(open_store: OpenStore, tmp_pat
     open_store().close()
     with (tmp_path / "acceptor.sqlite3").open("r+b") as file:
         file.seek(63)
-        file.write(b"\x27")
-    with pytest.raises(StoreMismatchError, match=r"has format 39: redpaxos 0\.15 wrote it, and this is 0\.14"):
+        file.write(b"\x29")
+    with pytest.raises(StoreMismatchError, match=r"has format 41: redpaxos 0\.16 wrote it, and this is 0\.15"):
         open_store()
 
 
