@@ -62,6 +62,11 @@ class Backlog(Struct, eq=False):
         return self.failure is not None and bool(self.failure.error)
 
     @property
+    def awaits_retry(self) -> bool:
+        """Whether its next call is the retry of a parked entry, and not a dead letter."""
+        return self.is_parked and self.cause is None
+
+    @property
     def wanted_end(self) -> int:
         """The revision below which to read its gap. A failing entry is read alone, unless the others need counting."""
         return self.end + 1 if self.failure is not None and self.count else self.last + 1

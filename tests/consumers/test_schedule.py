@@ -96,6 +96,21 @@ def test_an_erased_entry_becomes_no_dead_letter():
     assert bench.drain() == [2]
 
 
+def test_refused_dead_letters_starve_no_parked_stream_that_is_far_from_theirs():
+    bad = [*range(1, 41), 1000]
+    bench = Bench([str(number) for number in range(1000)], attempts=1, concurrency=1, retry_parked=1, dead_letter=print)
+    retried = []
+    for step in range(3000):  # Each call takes a hundredth of a second.
+        bench.now = step / 100
+        if call := bench.start():
+            revision = call.entries[0].revision
+            retried += [revision] * (call.attempt > 1 and call.cause is None)
+            bench.schedule.fail(call, KeyError(), bench.now) if revision in bad else bench.schedule.succeed(call, 0)
+            bench.schedule.uncommitted_count = 0
+    assert retried.count(1000) >= 3
+    assert len(retried) <= 30 * 20 + len(bad), "about 20 retries a second may fail"
+
+
 def test_a_stream_that_exceeds_the_cache_is_passed_and_read_again_in_order(monkeypatch):
     monkeypatch.setattr(module, "WAITING_BYTES", 8000)
     bench = Bench("a" * 900 + "b", concurrency=2)
