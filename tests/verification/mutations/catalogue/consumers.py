@@ -262,7 +262,7 @@ MUTANTS = (
     Mutant(
         "a consumer ends a round of retries only with its last call",
         "Schedule.needs_read",
-        "first.cause is None and (now < self._pace.parked_at)",
+        "now < self._pace.parked_at",
         "(now < self._pace.parked_at or any(call.is_late for call in self.running))",
         PROGRESS,
         TESTS + "test_long_calls.py::test_retries_continue_beside_one_that_hangs[handler]",
