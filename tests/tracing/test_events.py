@@ -75,7 +75,8 @@ def heartbeat_frames():
     channel = CHANNELS.outgoing("everyone", "n1")
     sender = SentOriginals(Codec("c"))
     messages = (GroupMessage("log", Heartbeat(FIRST, 0)),)
-    envelopes = [Envelope("c", "n1", "log", "n1log", 1, number, messages, release=OLDEST_RELEASE) for number in (1, 2)]
+    fields = {"release": OLDEST_RELEASE, "cluster_id": "0123456789abcdef"}
+    envelopes = [Envelope("c", "n1", "log", "n1log", 1, number, messages, **fields) for number in (1, 2)]
     return channel, [sender.encode(envelope, channel, "everyone") for envelope in envelopes]
 
 

@@ -16,7 +16,16 @@ from redpaxos.paxos.storage.records import Mark
 CHANNEL = "everyone:from:n1"
 HEARTBEAT = Heartbeat(Ballot(1, "n1"), 5)
 ENVELOPE = Envelope(
-    "c", "n1", "log", "id", 7, 1, (GroupMessage(LOG, HEARTBEAT),), release=RELEASE, mark=Mark(7, 1, b"ab")
+    "c",
+    "n1",
+    "log",
+    "id",
+    7,
+    1,
+    (GroupMessage(LOG, HEARTBEAT),),
+    release=RELEASE,
+    mark=Mark(7, 1, b"ab"),
+    cluster_id="0123456789abcdef",
 )
 REPEAT_BYTES = 9
 
@@ -68,10 +77,11 @@ def test_a_changed_frame_is_sent_in_full_and_both_may_be_repeated(change):
     "kind",
     [
         {"store_id": ""},
+        {"cluster_id": ""},
         {"messages": ENVELOPE.messages * 2},
         {"messages": (GroupMessage(LOG, Probe(1)),)},
     ],
-    ids=["of a client", "with two messages", "not periodic"],
+    ids=["of a client", "before the bootstrap", "with two messages", "not periodic"],
 )
 def test_other_frames_are_never_repeated(kind):
     link = Link()
