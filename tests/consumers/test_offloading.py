@@ -109,17 +109,22 @@ def test_a_call_that_only_waits_is_retried_although_another_stream_has_work(work
     assert go.exists()
 
 
-def test_work_that_outlasts_its_cancelled_run_holds_its_stream_in_the_next_run(workers, go, monkeypatch):
+@pytest.mark.parametrize("limit", [0.2, 3600], ids=["after its time limit", "within its time limit"])
+def test_work_that_outlasts_its_cancelled_run_holds_its_stream_in_the_next_run(workers, go, monkeypatch, limit):
     async def offload(*call):
+        future = ThreadPoolExecutor(1).submit(*call)
+        eventually(future.running)
+        if limit > 1:
+            is_due.set()
         try:
-            await in_own_pool(*call)
+            await asyncio.wrap_future(future)
         finally:
-            timed_out.set()
+            is_due.set()
 
     async def main():
         handle = slow_at_first(offload, go, calls)
-        run = asyncio.create_task(billing.run(handle, time_limit=0.2))
-        await timed_out.wait()
+        run = asyncio.create_task(billing.run(handle, time_limit=limit))
+        await is_due.wait()
         run.cancel()
         await asyncio.wait([run])
         await billing.run(handle, follow=False)
@@ -131,7 +136,7 @@ def test_work_that_outlasts_its_cancelled_run_holds_its_stream_in_the_next_run(w
         await run
 
     monkeypatch.setattr(clock, "_OVERDUE_SECONDS", 60)
-    calls, timed_out, billing = [], asyncio.Event(), redpaxos.asyncio.Consumer(workers.billing)
+    calls, is_due, billing = [], asyncio.Event(), redpaxos.asyncio.Consumer(workers.billing)
     workers.append(1, 2)
     asyncio.run(main())
     assert calls == [(1, False), (1, True), (2, True)]
