@@ -1,11 +1,13 @@
 """Calls that can overlap never share Flask's application context, which holds the database session."""
 
 import asyncio
+import threading
 
 import flask
 import pytest
 
 import redpaxos.asyncio
+from redpaxos.cli.actor_process.tasks import for_event_loop
 
 
 def identity_of_context():
@@ -51,3 +53,20 @@ def test_each_call_that_can_overlap_has_a_context_of_its_own(workers, is_async, 
 def test_serial_calls_stay_in_the_context_of_their_command(workers, is_async):
     own, seen = contexts_of_calls(workers, is_async=is_async)
     assert [each is own for each in seen] == [True] * 4
+
+
+def test_a_plain_function_beside_an_async_handler_keeps_its_context_after_the_tasks_has_ended():
+    def bury():
+        flask.g.row = "added"
+        has_begun.set()
+        assert may_end.wait(60)
+        return flask.g.row
+
+    app, torn_down = flask.Flask("shop"), []
+    has_begun, may_end = threading.Event(), threading.Event()
+    app.teardown_appcontext(lambda _: torn_down.append(flask.g.pop("row", None)))
+    with app.app_context():
+        outcome = for_event_loop(bury, 1)()
+        assert has_begun.wait(60)
+    may_end.set()
+    assert (outcome.result(60), torn_down) == ("added", [None, "added"])

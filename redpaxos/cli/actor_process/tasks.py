@@ -4,6 +4,7 @@ import inspect
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import nullcontext
 from contextvars import Context, copy_context
 
 from redpaxos.cli.actor_process.asyncio_thread import AsyncioThread
@@ -11,6 +12,7 @@ from redpaxos.cli.actor_process.handlers import is_async, may_be_async
 from redpaxos.consumers import tasks
 from redpaxos.consumers.calling import Handler
 from redpaxos.consumers.handlers import watching_actor
+from redpaxos.consumers.job import current_flask_app
 from redpaxos.consumers.tasks import CURRENT_CALL
 from redpaxos.consumers.worker import Worker
 
@@ -56,8 +58,11 @@ class _OnThreads:
     def _call_with(self, context: Context, *arguments: object) -> object:
         """Lend the task's context variables to this thread. As on an actor's thread, its own ones outlast the call."""
         tokens = [variable.set(value) for variable, value in context.items()]
+        app = current_flask_app()
         try:
-            return self._call(*arguments)
+            # The task's application context ends at the time limit, and would take this thread's session with it.
+            with nullcontext() if app is None else app.app_context():
+                return self._call(*arguments)
         finally:
             for token in tokens:
                 token.var.reset(token)
