@@ -34,6 +34,8 @@ def make_entry(
 
     By default, the entry is the first of its stream, and has a random id and the current time. Raises RejectedError if
     the value, the stream, the headers, the id or the attempt are invalid.
+
+    Entries with one revision can have the same `key`, so give each its own if the handler ignores repeats.
     """
     if version is not None and stream is None:
         raise RejectedError("a version needs a stream")
