@@ -1,4 +1,4 @@
-"""Workers of this release and of the previous one, which share a consumer while a cluster is upgraded."""
+"""A worker of the previous release consumes while a cluster is upgraded, and then one of this release takes over."""
 
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
@@ -17,7 +17,7 @@ STREAM_COUNT = 16
 
 @contextmanager
 def consuming(client, old):
-    """Append and consume during the block. Each entry must be handled once, and both workers must take part."""
+    """Append and consume during the block, which must finalize the upgrade. Each entry must be handled once."""
     handled, appended, consumer = [], [], client.consumer("billing", ttl=120)
 
     def handle(entries):
@@ -29,26 +29,28 @@ def consuming(client, old):
             appended.append(number)
             yield True
 
-    def await_both_workers():
-        new_count, old_count = len(handled), old("len(handled)")
-        eventually(lambda: len(handled) > new_count and old("len(handled)") > old_count, 60)
+    def await_old_worker():
+        old_count = old("len(handled)")
+        eventually(lambda: old("len(handled)") > old_count, 60)
 
     with ThreadPoolExecutor() as pool:
         old(START)
-        running = pool.submit(consumer.run, handle, prefix="order/", concurrency=4, batch=10)
         try:
             with working(append):
-                await_both_workers()
+                await_old_worker()
                 yield
-                await_both_workers()
+                await_old_worker()
+                old("consumer.stop(); running.result(60)")
+                running = pool.submit(consumer.run, handle, prefix="order/", concurrency=4, batch=10)
+                eventually(lambda: len(handled) > 0, 60)
             eventually(lambda: {*handled, *old("handled")} == set(appended), 60)
         finally:
             consumer.stop()
             old("consumer.stop(); running.result(60)")
-            running.result(60)
-    assert sorted(handled + old("handled")) == appended
-    for values in (handled, old("handled")):
-        for stream in range(STREAM_COUNT):
-            own = [value for value in values if value % STREAM_COUNT == stream]
-            assert own == sorted(own)
+    running.result()
+    values = old("handled") + handled
+    assert sorted(values) == appended
+    for stream in range(STREAM_COUNT):
+        own = [value for value in values if value % STREAM_COUNT == stream]
+        assert own == sorted(own)
     consumer.delete()

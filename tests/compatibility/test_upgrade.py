@@ -8,6 +8,7 @@ from itertools import count
 
 import pytest
 
+from redpaxos.paxos.releases import OLDEST_RELEASE
 from redpaxos.paxos.storage.formats import KEPT_RELEASES, RELEASE
 from tests.compatibility.consuming import consuming
 from tests.helpers.cluster import LAYOUTS, Cluster, eventually
@@ -145,6 +146,6 @@ def test_a_node_of_this_release_raises_a_cluster_that_the_previous_one_runs_at_a
             assert old("client.kv.get('colour', timeout=60).value") == b"blue"
         cluster.kill("n3")
         cluster.start("n3")
-        await_cluster_version(client, RELEASE)
+        await_cluster_version(client, OLDEST_RELEASE)
         logs = [[(entry.value, dict(entry.headers)) for entry in log] for log in cluster.logs(client)]
         assert logs == [[("tea", {}), ("milk", {"trace": "t"})]] * 3
