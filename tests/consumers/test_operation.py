@@ -11,8 +11,10 @@ from redpaxos.admin.overview import Observer
 from redpaxos.admin.report import read_reports
 from redpaxos.consumers.fresh import Fresh
 from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
-from redpaxos.paxos.machines.kv.messages import SetQuota
+from redpaxos.paxos.machines.kv.messages import SetQuota, encode
+from redpaxos.paxos.machines.kv.old_consumers import FENCE, OLD_RECORD, OldRecord, OldShard
 from redpaxos.testing import LocalCluster
 from tests.consumers.workers import failing
 
@@ -129,3 +131,11 @@ def test_a_new_consumer_begins_after_a_trim_that_crosses_its_creation(workers, c
     workers.append(1, 5)
     workers.drain()
     assert [call.version for call in workers.calls] == [4, 5]
+
+
+def test_a_migration_keeps_the_position_and_leaves_a_fence_for_old_workers(workers, client):
+    key = CONSUMER_PREFIX + "billing" + OLD_RECORD
+    workers.append(1, 3)
+    client.kv.put(key, encode(OldRecord("", [OldShard(3)] * SHARD_COUNT)))
+    workers.drain()
+    assert ([call.version for call in workers.calls], client.kv.get(key).value) == ([3], encode(FENCE))

@@ -468,6 +468,6 @@ MUTANTS = (
         "self._first_writes(replace(stored.record, marks=marks))",
         "self._first_writes(replace(stored.record, marks=marks))[::2]",
         "the workers of earlier releases stop",
-        TESTS + "test_migration.py::test_a_new_worker_ends_the_old_ones_only_after_its_start_and_awaits_their_calls",
+        TESTS + "test_operation.py::test_a_migration_keeps_the_position_and_leaves_a_fence_for_old_workers",
     ),
 )
