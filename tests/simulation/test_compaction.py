@@ -27,7 +27,9 @@ def test_compactions_break_no_invariant(run_count):
         overridden(EAGER_COMPACTION),
         patch.object(KeyValue, "compact", autospec=True, side_effect=KeyValue.compact) as compact,
     ):
-        for plan in islice(filter(deletes_a_prefix, map(draw, count())), run_count):
+        for number, plan in enumerate(islice(filter(deletes_a_prefix, map(draw, count())), run_count + 20), 1):
             result = run(plan=plan)
             assert result.violation is None, result.report()
+            if number >= run_count and compact.called:  # The first few runs may all lack a compaction.
+                break
     assert compact.called
