@@ -6,21 +6,9 @@
 // It prints the entry, and exits with 0. It exits with 2 if the outcome is unknown (retry), and with 1 if the request
 // is refused or the id was used for a different value. A server calls connect() once, and propose() for each value.
 const { randomUUID } = require("node:crypto");
-const { isDeepStrictEqual } = require("node:util");
 const { createClient } = require("redis");
 
 class UnknownOutcome extends Error {} // The value may be in the log, now or later. Retry with the same id.
-
-// Parse JSON for a comparison. Numbers become normalized text, because JSON.parse rounds them.
-function parseExactly(json) {
-  const tokens = /"[^"\\]*(?:\\.[^"\\]*)*"|(-?)(\d+)\.?(\d*)(?:e([+-]?\d+))?/gi;
-  return JSON.parse(json.replace(tokens, (token, sign, whole, fraction, exponent = 0) => {
-    if (whole === undefined) return `"string ${token.slice(1)}`;
-    const digits = (whole + fraction).replace(/^0+/, "");
-    const scale = BigInt(exponent) + BigInt(digits.length - fraction.length);
-    return digits ? `"${sign}.${digits.replace(/0+$/, "")}e${scale}"` : '"0"';
-  }));
-}
 
 function connect(cluster, url = "redis://localhost:6379") {
   const clients = [createClient({ url, disableOfflineQueue: true }), createClient({ url })];
@@ -56,10 +44,7 @@ function connect(cluster, url = "redis://localhost:6379") {
     if (text === undefined) throw new UnknownOutcome(doubt + outage);
     const entry = JSON.parse(text);
     if (entry.reason) throw new Error(entry.reason);
-    // A retry also `differs` if only its spaces or the order of its keys have changed.
-    const hasSameValue = () => isDeepStrictEqual(parseExactly(text)["string value"], parseExactly(json));
-    if (!entry.differs || (!entry.count && entry.stream == fields.stream && hasSameValue())) return { ...entry, text };
-    throw new Error(`the id ${id} was used for another value, at revision ${entry.revision}: use a new id`);
+    return { ...entry, text };
   }
   return { propose, close: () => clients.forEach((client) => (client.destroy ?? client.disconnect).call(client)) };
 }

@@ -46,8 +46,6 @@ async function main(cluster, batch, url = "redis://localhost:6379") {
       inFlight.forEach(publish);
     }
     if (reason || !inFlight.has(id)) return;
-    const stored = text.slice(text.indexOf(',"value":') + ',"value":'.length, text.lastIndexOf(',"ballot":'));
-    if (stored !== inFlight.get(id).value) fail(new Error(`${id} has another value, at revision ${revision}`));
     inFlightBytes -= inFlight.get(id).bytes;
     inFlight.delete(id);
     hasProgress = true;

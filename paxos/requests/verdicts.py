@@ -56,7 +56,7 @@ class TooLarge(Struct, frozen=True):
 
 Evidence = tuple[Entry, ...] | Refusal | TooLarge | Unknown
 """Entries have the command's id or, if it has none, equal values. Their erased values are hidden."""
-Verdict = Literal["committed", "differs"] | Refusal | Rejected | Unknown
+Verdict = Literal["committed"] | Refusal | Rejected | Unknown
 
 DECIDED_BEFORE = Unknown("another leader may have decided this request already")
 
@@ -90,7 +90,7 @@ def decide(command: LogCommand, evidence: Evidence, is_own: bool = False, is_tri
     if is_own or has_values(command, evidence):
         return "committed"
     if not is_trimmed:
-        return "differs"
+        return _id_used(first, "different, or in another stream")
     # A peer keeps no digest for an id that has expired in a slot that this node still lacks.
     return DECIDED_BEFORE if first.value == NO_DIGEST else _id_used(first, "trimmed")
 

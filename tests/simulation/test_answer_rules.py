@@ -15,6 +15,7 @@ NAMED = Append("a", (b"2",), parts=(Part("s", 1, 1),))
 OTHER = replace(NAMED, values=(b"3",))
 TRIMMED = "the id was already chosen at revision 2, whose value is trimmed"
 ERASED = TRIMMED.replace("trimmed", "erased")
+DIFFERENT = TRIMMED.replace("trimmed", "different")
 TOO_LARGE = "the value has 9 bytes, at most 8 are allowed"
 AHEAD = {"reason": "conflict:", "stream": "s", "last_version": 0}
 PAST = AHEAD | {"last_version": 2}
@@ -39,7 +40,7 @@ def broken_rules(*proposals, entries=ENTRIES, is_delayed=False, **facts):
         (told(NAMED, revision=2, group=decree_group("d")), "an answer concerns another group"),
         (told(OTHER, revision=2), "an acknowledged value is not at its revision"),
         (replace(told(ANONYMOUS, revision=1), known_count=1), "a new proposal is acknowledged with an older entry"),
-        (told(NAMED, revision=2, differs=True), "a committed proposal is reported as different"),
+        (told(NAMED, reason=DIFFERENT), "a committed proposal is reported as different"),
         (told(NAMED, reason=TRIMMED), "a committed proposal is reported as different"),
         (told(NAMED, reason=ERASED), "an intact entry is reported as erased"),
         (told(ANONYMOUS, reason=ERASED), "a refusal names the entry of another id"),
@@ -58,7 +59,7 @@ def test_a_wrong_answer_breaks_its_rule_even_if_a_copy_is_delayed(proposal, rule
 
 def test_true_answers_break_no_rule():
     own = told(ANONYMOUS, revision=1), told(NAMED, revision=2), told(NAMED, reason=ERASED)
-    others = told(ANONYMOUS, **PAST), told(OTHER, revision=2, differs=True), told(OTHER, reason=TRIMMED)
+    others = told(ANONYMOUS, **PAST), told(OTHER, reason=DIFFERENT), told(OTHER, reason=TRIMMED)
     assert broken_rules(*own, *others, erased={2}) == []
     assert broken_rules(told(NAMED, reason=f"unknown: {TOO_LARGE}")) == []
 

@@ -35,7 +35,6 @@ class Answer(Struct, frozen=True):
     revision: int = 0
     value: Raw = Raw()
     version: int = 0
-    differs: bool = False
     reason: str = ""
     stream: str = ""
     last_version: int | None = None
@@ -59,7 +58,7 @@ class Answer(Struct, frozen=True):
         return _TOO_LARGE.search(self.reason) is not None
 
     def __str__(self) -> str:
-        return repr(self.reason) if self.reason else f"revision {self.revision}{', differs' * self.differs}"
+        return repr(self.reason) if self.reason else f"revision {self.revision}"
 
 
 class Proposal(Struct, eq=False):
@@ -164,7 +163,7 @@ class _Judge:
         """Check the answers that carry only an id. One that reports a used id must be right for some proposal."""
         for answer in self._history.broadcasts:
             problem = self._wrong_entry(answer)
-            if not problem and (answer.differs or _USED_ID.search(answer.reason)):
+            if not problem and _USED_ID.search(answer.reason):
                 problems = (self._wrong_answer(each, answer) for each in self._publishers[answer.id or ""])
                 problem = min(problems, default="" if answer.id else "a proposal without an id repeats nothing")
             if problem:
@@ -191,8 +190,6 @@ class _Judge:
             return "an answer has another id"
         if used := _USED_ID.search(answer.reason):
             return self._wrong_used_id(proposal.append, int(used[1]), is_erased=used[2] == "erased")
-        if answer.differs:
-            return self._wrong_used_id(proposal.append, answer.revision, is_erased=False)
         return self._wrong_acknowledgement(proposal, answer.revision) if answer.revision else ""
 
     def _wrong_acknowledgement(self, proposal: Proposal, revision: int) -> str:

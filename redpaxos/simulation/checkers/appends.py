@@ -17,7 +17,7 @@ from redpaxos.simulation.checkers.facts import Fail, Group, Refusal, as_append, 
 from redpaxos.simulation.world.trace import render
 
 _REPLY_FIELD = re.compile(rb'"reply": "([^"]+)"')
-_TRIMMED_REPEAT = re.compile(r"already chosen at revision (\d+)")
+_USED_ID = re.compile(r"already chosen at revision (\d+)")
 
 
 class ChosenText(msgspec.Struct):
@@ -35,7 +35,6 @@ class ChosenText(msgspec.Struct):
     stream: str = ""
     version: int = 0
     last_versions: dict[str, int] | None = None
-    differs: bool = False
     repeated: bool = False
     headers: msgspec.Raw = msgspec.Raw()
 
@@ -159,8 +158,8 @@ class AppendChecker:
         is_own = is_same if append.id else executed == append
         if not text.repeated and not is_own:
             return f"it is not marked as repeated, but comes from {render(executed)}"
-        if text.differs != (text.repeated and not is_same):
-            return f'"differs" is {text.differs}, and the entry comes from {render(executed)}'
+        if not is_same:
+            return f"it has other values or streams, and comes from {render(executed)}"
         return "a request without an id repeats nothing" if text.repeated and not append.id else ""
 
     def check_rejected(self, who: str, reply: str, text: RejectedText) -> None:
@@ -199,14 +198,16 @@ class AppendChecker:
     def _wrong_final_rejection(self, append: Append, reason: str) -> str:
         """Check a rejection that is not due to a failed condition.
 
-        If the rejection names a trimmed or erased entry, that entry must have the append's id. Any other rejection
-        means that the append is invalid, which answers.py checks.
+        If the rejection names an entry, that entry must have the append's id. Any other rejection means that the
+        append is invalid. answers.py checks that, and also the claim that the values are different.
         """
-        if repeat := _TRIMMED_REPEAT.search(reason):
+        if repeat := _USED_ID.search(reason):
             revision = int(repeat[1])
             executed = self._log.appended.get(revision)
             if executed is None or executed.id != append.id:
                 return "that entry does not have its id"
+            if "different" in reason:
+                return ""
             is_erased = any(revision + offset in self._log.erased for offset in range(len(executed.values)))
             return "" if is_erased or revision < self._log.first_revision else "no trimmed or erased entry has its id"
         return ""

@@ -16,11 +16,11 @@ from redpaxos.paxos.published import json_text
 from redpaxos.paxos.published.address import Address, is_read
 from redpaxos.paxos.published.announcements import chosen, malformed, overload, rejection, repetition
 from redpaxos.paxos.published.channels import CHOSEN, REJECTED
-from redpaxos.paxos.published.json_text import check_json, outside_strings
+from redpaxos.paxos.published.json_text import check_json, is_same_json, outside_strings
 from redpaxos.paxos.published.parsing import check_decree, check_id, check_machine, check_size, parse_proposal
 from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.values import Command, Entry
+from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, Command, Entry
 from tests.helpers.node_context import BLUE
 
 ODD_VALUES = [
@@ -256,3 +256,20 @@ def test_a_long_proposal_gets_its_reason_without_the_parser_that_builds_objects(
 )
 def test_a_read_is_distinguished_from_a_proposal_that_contains_the_word(payload, expected):
     assert is_read(payload) == expected
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "is_same"),
+    [
+        (b'{"a": 1, "b": "\\u00e9"}', '{"b":"é","a":1}'.encode(), True),
+        (b"1", b"true", False),
+        (b"1", b"1.0", False),
+        (b"1", b'"1"', False),
+        (b"1", ERASED, False),
+        (b"1", b"[" * 100_000, False),
+        (ERASED_IN_OUTCOME.strip(), ERASED_IN_OUTCOME, False),
+    ],
+    ids=["formatting", "boolean", "fraction", "string", "erased", "deep", "erased in an outcome"],
+)
+def test_values_are_compared_as_json(first, second, is_same):
+    assert is_same_json(first, second) == is_same

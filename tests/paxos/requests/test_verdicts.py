@@ -115,14 +115,18 @@ def test_only_the_copy_of_an_append_that_a_trimmed_slot_has_refused_is_not_propo
     assert (node.answers(), node.answers("reply:again"), node.proposed) == (["unknown"], ["unknown"], [RED])
 
 
-@pytest.mark.parametrize("actions", [TRIMMED_BLUE, (BLUE,)], ids=["trimmed", "whole"])
-def test_an_id_is_taken_only_by_an_entry_with_another_value(actions):
-    node, other = Proposer(), replace(BLUE, value=RED.value)
-    assert not node.handler.is_id_taken(other)
+@pytest.mark.parametrize(
+    ("actions", "may_be_retry"),
+    [(TRIMMED_BLUE, True), ((BLUE,), False), ((replace(BLUE, value=b'"%b"' % (b"x" * 2**20)),), True)],
+    ids=["trimmed", "short", "long"],
+)
+def test_a_proposal_that_is_too_long_is_no_retry_of_a_short_entry(actions, may_be_retry):
+    node = Proposer()
+    assert not node.handler.may_be_long_retry(BLUE.id)
     node.execute(*actions)
-    assert (node.handler.is_id_taken(BLUE), node.handler.is_id_taken(other)) == (False, True)
+    assert node.handler.may_be_long_retry(BLUE.id) == may_be_retry
     node.handler.reported_ends.append(100)  # The id may have expired in a slot that this node lacks.
-    assert not node.handler.is_id_taken(other)
+    assert node.handler.may_be_long_retry(BLUE.id)
 
 
 def test_a_copy_that_arrives_after_its_trimmed_refusal_is_not_proposed_but_a_retry_is():

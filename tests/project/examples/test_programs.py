@@ -79,11 +79,11 @@ def test_javascript_retries_until_the_nodes_respond_and_appends_once(redis_serve
                 nodes.reconnect(node)
             assert json.loads(first.stdout.read())["value"] == {"pizzas": 2}
             assert first.wait() == 0
-        again = json.loads(run(*command, '{"pizzas":2.0}', redis_server.url).stdout)
+        again = json.loads(run(*command, '{"pizzas":2}', redis_server.url).stdout)
         assert (again["revision"], again["value"], again["repeated"]) == (1, {"pizzas": 2}, True)
         other = run(*command, '{"pizzas": 3}', redis_server.url)
         assert (other.returncode, other.stdout) == (1, "")
-        assert "the id order-42 was used for another value, at revision 1" in other.stderr
+        assert "the id was already chosen at revision 1, whose value is different" in other.stderr
         assert [entry.value for entry in nodes.connect().log()] == [{"pizzas": 2}]
 
 

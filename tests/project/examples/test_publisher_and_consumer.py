@@ -106,7 +106,9 @@ def test_changed_input_is_refused_before_anything_is_appended_and_longer_input_i
         url = redis_server.url
         assert publish(nodes.name, url, '\ufeff"ann"\r\n\r\n "cy" \r\n').returncode == 0
         changed = publish(nodes.name, url, '"ann"\n\n"bob"\n"cy"\n')
-        assert (changed.returncode, changed.stderr) == (1, "batch-3 has another value, at revision 2\n")
+        refusal = json.loads(changed.stderr.removeprefix("refused: "))
+        assert (changed.returncode, refusal["id"]) == (1, "batch-3")
+        assert "at revision 2, whose value is different" in refusal["reason"]
         latin = publish(nodes.name, url, '"ann"\n\n"cy"\n"é"\n', encoding="latin-1")
         assert (latin.returncode, latin.stderr[:7]) == (1, "line 4:")
         assert publish(nodes.name, url, '"ann"\n\n"cy"\n"é"\n{"a":1,"ballot":2}\n').returncode == 0
@@ -123,9 +125,9 @@ def test_numbers_keep_every_digit(redis_server):
 
         assert value in propose(value).stdout
         assert [entry.json for entry in nodes.connect().log()] == [value.encode()]
-        assert propose(value.replace("1e400", "10.0E+399")).returncode == 0
+        assert propose(value.replace(": ", ":")).returncode == 0
         for old, new in (("611", "612"), ("001", "002"), ("e400", "e401")):
-            assert "was used for another value" in propose(value.replace(old, new)).stderr
+            assert "whose value is different" in propose(value.replace(old, new)).stderr
         with running("node", "consumer.js", nodes.name, "1", redis_server.url) as consumer:
             line = consumer.stdout.readline()
         assert value in line

@@ -258,7 +258,7 @@ def test_a_replaced_producer_appends_each_value_once_through_an_outage():
 
 
 @pytest.mark.server
-def test_the_answer_that_differs_shows_whether_the_retry_is_the_same_order(redis_server):
+def test_only_the_same_order_is_answered_with_a_revision(redis_server):
     with LocalCluster(redis_server.url) as nodes, redis.Redis.from_url(redis_server.url) as connection:
         listener = connection.pubsub()
         listener.subscribe(f"redpaxos:{nodes.name}:reply:shop")
@@ -268,10 +268,10 @@ def test_the_answer_that_differs_shows_whether_the_retry_is_the_same_order(redis
             request = f'{{"id": "order-1", "stream": "orders", "reply": "shop", "value": {value}}}'
             connection.publish(f"redpaxos:{nodes.name}:propose", request)
             answer = json.loads(listener.get_message(timeout=60)["data"])
-            return answer.get("differs", False), (answer["value"], answer["stream"]) == (json.loads(value), "orders")
+            return answer.get("revision"), answer.get("repeated", False), "reason" in answer
 
         with closing(listener):
-            assert ask('{"item": "tea", "count": 1}') == (False, True)
-            assert ask('{"count":1,"item":"tea"}') == (True, True)
-            assert ask('{"count":2,"item":"tea"}') == (True, False)
+            assert ask('{"item": "tea", "count": 1}') == (1, False, False)
+            assert ask('{"count":1,"item":"tea"}') == (1, True, False)
+            assert ask('{"count":2,"item":"tea"}') == (None, False, True)
         assert nodes.connect().end_revision() == 2

@@ -161,3 +161,13 @@ def test_one_address_has_one_order_unless_it_belongs_to_a_cluster(stack, redis_s
     for each in transports:
         assert_carries(each)
     assert [each.has_one_order for each in transports] == [True, False]
+
+
+def test_the_nodes_of_a_redis_cluster_count_as_one_server(stack, redis_server):
+    node = with_all_slots(cluster_node(stack)).url
+    lists = [redis_server.url], [node, node.replace("127.0.0.1", "localhost")], [redis_server.url, node]
+    transports = [opened(stack, urls) for urls in lists]
+    for each in transports:
+        assert_carries(each)
+    wait_until(lambda: transports[2].has_several_servers, "it has reached the server outside the cluster", 30.0)
+    assert [each.has_several_servers for each in transports] == [False, False, True]

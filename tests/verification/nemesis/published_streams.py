@@ -106,7 +106,6 @@ class StreamPublisher:
             assert answer["last_version"] > conditions[answer["stream"]], (parts, answer)
             self.conflict_count += 1
             return
-        assert not answer.get("differs"), answer
         if answer["revision"] not in self.entries:
             self.committed.append(answer["id"])
         last_versions = answer.get("last_versions") or {answer["stream"]: answer["version"]}
