@@ -81,8 +81,6 @@ class Dispatcher:
             elif call is None:
                 self._idle.append(wake)
             self.notify(wakes_caller=call is not None)
-        if call is not None and call.is_recorded and call.entries[0].revision in self.schedule.search.suspects:
-            self.failure_log.note_suspect(call)
         return call
 
     def advance(self, call: Call) -> Call | None:
