@@ -47,6 +47,9 @@ class PubSub(Protocol):
     If the broker limits the size of a payload, set `max_payload_bytes`, at least 1024, in the class or its constructor.
     Larger frames then travel in pieces. A JSON message cannot be split, so raise in `publish` if it is too large.
 
+    If it reaches no other process, set `is_in_process = True`. The actors of a named cluster then stay in memory by
+    default, instead of using redpaxos-data/NAME. A transport that a URL selects always counts as having a server.
+
     redpaxos makes one call at a time, and none after `close`. `deliver` may call `publish` and `close`, which then must
     not wait for the delivering thread.
 

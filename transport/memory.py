@@ -20,6 +20,7 @@ class MemoryTransport:
     """One endpoint of a hub."""
 
     has_one_order = True  # See marks.py.
+    is_in_process = True  # See PubSub in custom.py.
 
     def __init__(self, hub: "MemoryHub") -> None:
         self._hub = hub

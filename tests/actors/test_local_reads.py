@@ -209,7 +209,8 @@ def test_reads_stay_local_after_a_membership_change_has_restarted_the_node(stack
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.processes
-def test_no_read_of_a_subclass_under_actor_run_crosses_the_transport(stack, tmp_path):
+def test_no_read_of_a_subclass_under_actor_run_crosses_the_transport(stack, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     url = stack.enter_context(RedisServer()).url
     network = redis_network(url, cluster="shop")
     tap = Tap(network, stack)

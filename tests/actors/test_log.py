@@ -77,7 +77,8 @@ def test_two_proposers_feed_an_actor_while_the_leader_is_cut_off_and_reconnected
 
 @pytest.mark.slow
 @pytest.mark.server
-def test_a_leader_can_be_cut_off_on_a_real_server(network, redis_server):
+def test_a_leader_can_be_cut_off_on_a_real_server(network, redis_server, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     survive_a_cut_off_leader(redis_network(redis_server.url, cluster="cut"))  # The fixture stops these actors too.
 
 

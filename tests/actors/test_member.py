@@ -228,14 +228,15 @@ ACCEPTOR_PROGRAM = """
 import sys, threading
 from redpaxos.actors import Acceptor, redis_network
 network = redis_network(sys.argv[1], cluster=sys.argv[2])
-Acceptor.start(network, 1, [1, 2, 3], data_dir="a1")
+Acceptor.start(network, 1, [1, 2, 3])
 threading.Event().wait()
 """
 
 
 @pytest.mark.slow
 @pytest.mark.server
-def test_actors_in_separate_processes_work_with_nodes_and_published_proposals(redis_server, tmp_path):
+def test_actors_in_separate_processes_work_with_nodes_and_published_proposals(redis_server, tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
     url, cluster = redis_server.url, "roles"
     node = [sys.executable, "-m", "redpaxos", "node", "run", "a2", "--roles", "acceptor", "--members", "a1,a2,a3"]
     node += ["--data-dir", "a2", "--redis", url, "--cluster", cluster]

@@ -29,6 +29,7 @@ class FakeRedisTransport:
     """A transport over one FakeServer, with a delivery thread."""
 
     has_one_order = True  # See ../marks.py.
+    is_in_process = True  # See PubSub in ../custom.py.
 
     def __init__(self, address: Address) -> None:
         self._publishing = connect(address)

@@ -20,6 +20,11 @@ def quick_checks(monkeypatch):
     monkeypatch.setattr("redpaxos.event_loop.cycles.cycle.NEXT_LOOPBACK", StartTimer(OWN_CHANNEL, 0.01))
 
 
+@pytest.fixture(autouse=True)
+def _own_data_directories(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
 @pytest.mark.parametrize("has_url", [True, False])
 def test_readiness_follows_the_permission_to_publish(broker, connect, caplog, has_url):
     network = Network(connect if has_url else partial(broker.kind, ""), cluster="shop")
