@@ -15,6 +15,7 @@ from itertools import chain
 import pytest
 
 from redpaxos.client import shared
+from redpaxos.node.mounts import LASTING_MARK
 from redpaxos.rpc import thread
 from redpaxos.rpc.futures import wait_for
 from tests.helpers import hypothesis_profiles  # noqa: F401 - the import selects the profile.
@@ -129,6 +130,12 @@ def pytest_runtest_makereport(item: pytest.Item) -> Generator[None, pytest.TestR
     if report.skipped and not hasattr(report, "wasxfail") and item.config.getoption("--no-skips"):
         report.outcome, report.longrepr = "failed", report.longrepr[2]
     return report
+
+
+@pytest.fixture(autouse=True, scope="session")
+def _temporary_directories_last(tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Let a store in `tmp_path` count as a copy of the log, even on a tmpfs or in a container's own layer."""
+    (tmp_path_factory.getbasetemp() / LASTING_MARK).touch()
 
 
 @pytest.fixture(autouse=True)

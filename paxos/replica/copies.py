@@ -1,7 +1,7 @@
 """Counts the copies of the log that other replicas report, so that truncation.py deletes only what enough disks hold.
 
 A *copy* of a slot is a replica whose snapshot covers that slot. Its log then has all earlier entries too. A replica in
-memory is no copy, because it ends with its process.
+memory is no copy, because it ends with its process. A non-member whose directory will not last reports the same.
 
 A non-member can leave permanently at any time. So its snapshot counts only for a short time after each report, if at
 all. A new non-member may be the replacement of one that has just left, so their disks count together only if the older

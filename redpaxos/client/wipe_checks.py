@@ -46,7 +46,7 @@ def why_too_few_copies(replies: Replies) -> str:
         return ""
     return (
         f"the acceptors keep their votes until {quorum.copy_count} nodes have the log on disk, and only "
-        f"{len(copies)} can ({', '.join(sorted(copies)) or 'none'}): start a learner with a data directory"
+        f"{len(copies)} can ({', '.join(sorted(copies)) or 'none'}): start a learner with a lasting data directory"
     )
 
 

@@ -1,10 +1,13 @@
 """Tell from a directory's mount whether its files last, and whether they are local. This works only on Linux."""
 
+import os
 import re
 from pathlib import Path
 from typing import NamedTuple
 
 MOUNTS = Path("/proc/self/mountinfo")
+LASTING_MARK = ".redpaxos-lasting"
+"""A file with this name declares that the directories in and below its own last, whatever their mount is."""
 _LINE = re.compile(r"^(\d+) (\d+) [^ ]+ ([^ ]+) ([^ ]+) .*? - ([^ ]+)", re.MULTILINE)
 _IN_MEMORY = ("tmpfs", "ramfs")
 _LAYERED = ("overlay", "fuse.fuse-overlayfs", "aufs")
@@ -24,6 +27,8 @@ class _Mount(NamedTuple):
 def why_not_lasting(directory: Path) -> str:
     """Return the kind of place that this directory is in, if its files will not last. Otherwise return ""."""
     mount = _mount_of(directory)
+    if not mount.kind or _is_marked(directory.resolve(), mount):
+        return ""
     if mount.kind in _IN_MEMORY:
         return f"{mount.kind}, which is in memory"
     if _EMPTY_DIR in mount.root:
@@ -34,6 +39,12 @@ def why_not_lasting(directory: Path) -> str:
 def is_local(directory: Path) -> bool:
     """Return whether the directory is known to be on a file system that only one host can mount at a time."""
     return _mount_of(directory).kind in (*_ON_LOCAL_DISK, *_IN_MEMORY, *_LAYERED)
+
+
+def _is_marked(directory: Path, mount: _Mount) -> bool:
+    """Return whether the directory or an ancestor has the mark. A mark on another mount says nothing of this one."""
+    places = [place for place in (directory, *directory.parents) if place.is_relative_to(mount.place)]
+    return any(os.access(place / LASTING_MARK, os.F_OK) for place in places)
 
 
 def _mount_of(directory: Path) -> _Mount:

@@ -25,6 +25,7 @@ from redpaxos.cli.demo.redis_server import start_child
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
 from redpaxos.errors import RedpaxosError
+from redpaxos.node.mounts import LASTING_MARK, why_not_lasting
 from tests.helpers.forks import Fork
 from tests.helpers.releases import Release
 from tests.helpers.servers import RedisServer, freeze
@@ -132,6 +133,9 @@ class Cluster:
         whole layout waits until the cluster is settled, unless `settles` is false.
         """
         is_new = not nodes and not any(self.data_directory(node).exists() for node in self.roles)
+        if why_not_lasting(self.directory):  # It lasts as long as this cluster, so its stores are copies of the log.
+            self.directory.mkdir(exist_ok=True)
+            (self.directory / LASTING_MARK).touch()
         for node in nodes or self.roles:
             own_roles = roles or self.roles.get(node, _ALL_ROLES)
             if self.layout == ACTORS:

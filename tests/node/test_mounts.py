@@ -41,3 +41,15 @@ def test_only_the_visible_mount_counts(tmp_path, monkeypatch, directory, place):
 def test_nothing_is_assumed_without_a_table(tmp_path, monkeypatch):
     monkeypatch.setattr(mounts, "MOUNTS", tmp_path / "absent")
     assert (mounts.why_not_lasting(tmp_path), mounts.is_local(tmp_path)) == ("", False)
+
+
+@pytest.mark.parametrize(
+    ("marked", "lasts"),
+    [("layer/data/l1", True), ("layer/data", True), ("layer", True), ("layer/x", False), (".", False)],
+)
+def test_a_mark_counts_only_above_the_directory_and_on_its_mount(tmp_path, monkeypatch, marked, lasts):
+    (tmp_path / "mounts").write_text(f"2 1 0:2 / / rw - ext4 x rw\n3 2 0:3 / {tmp_path}/layer rw - overlay x rw\n")
+    monkeypatch.setattr(mounts, "MOUNTS", tmp_path / "mounts")
+    (tmp_path / marked).mkdir(parents=True, exist_ok=True)
+    (tmp_path / marked / ".redpaxos-lasting").touch()
+    assert bool(mounts.why_not_lasting(tmp_path / "layer/data/l1")) != lasts

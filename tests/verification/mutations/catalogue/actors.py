@@ -7,11 +7,19 @@ TESTS = "tests/actors/"
 MUTANTS = (
     Mutant(
         "an ephemeral store counts as a copy of the log",
-        "Incarnation._start_loop",
-        "is_ephemeral(config.name)",
+        "Incarnation._will_be_lost",
+        "is_ephemeral(self.config.name)",
         "False",
         "votes are deleted only when enough lasting disks have the log",
         "tests/node/test_ephemeral.py::test_it_is_no_copy_and_is_not_missed",
+    ),
+    Mutant(
+        "a directory that will not last counts as a copy of the log",
+        "Incarnation._will_be_lost",
+        "bool(why_not_lasting(storage.path.parent))",
+        "False",
+        "votes are deleted only when enough lasting disks have the log",
+        "tests/node/test_directory_that_will_not_last.py::test_the_acceptor_keeps_its_votes_until_a_lasting_copy_exists",
     ),
     Mutant(
         "an actor's delayed promise counts although its sender was suspected meanwhile",
