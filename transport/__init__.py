@@ -10,7 +10,7 @@ one. The full interface is the protocol `Transport` in base.py, which documents 
     custom         validates a user's three-method transport, and adapts it to the full interface
     pieces         splits frames that exceed a broker's limit, and joins them
     credentials    rotating credentials from a file, a command or a provider
-    passwords      decodes UTF-16 passwords, and warns about surrounding whitespace
+    passwords      warns about whitespace around a password or a secret
     paths          chooses which of several servers carry a payload
     relays         detects which servers forward messages to each other
     folding        reaches subscribers that cannot use PSUBSCRIBE

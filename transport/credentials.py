@@ -29,8 +29,9 @@ from typing import Any
 from weakref import WeakSet
 
 from redpaxos.support.threads import start_thread
+from redpaxos.support.text import decode_text
 from redpaxos.transport.base import TransportDownError
-from redpaxos.transport.passwords import has_outer_space, in_utf8, warn_of_spaces
+from redpaxos.transport.passwords import has_outer_space, warn_of_spaces
 
 SERVER_VARIABLE = "REDPAXOS_LOGIN_SERVER"
 """The environment variable that tells a credentials command which server the credentials are for."""
@@ -217,7 +218,7 @@ def _words(name: str, read: Callable[[], bytes], user: str | None) -> tuple[str 
     if len(given) > _LOGIN_BYTES:
         raise TransportDownError(f"{name} returned more than {_LOGIN_BYTES} bytes")
     try:
-        lines = in_utf8(given).splitlines()
+        lines = decode_text(given).encode().splitlines()
     except ValueError as error:
         raise TransportDownError(f"{name}: {error}") from None
     while lines and not lines[-1].strip():  # Editors leave empty lines at the end, some with spaces.

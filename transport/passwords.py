@@ -1,37 +1,14 @@
-"""Decode passwords and secrets as editors and shells save them, and warn about invisible characters.
+"""Warn about a space around a password or a secret.
 
 A space may be intentional, so it is never removed. Messages never include a password or a secret.
 """
 
-import codecs
 import hashlib
-import json
 import logging
-import string
 
 _log = logging.getLogger("redpaxos")
 # A digest of each value that was already warned about, because a process checks the same value many times.
 _warned: dict[bytes, object] = {}
-
-
-def in_utf8(content: bytes) -> bytes:
-    """Convert UTF-16 or UTF-32 text to UTF-8, and return other bytes unchanged. Any byte order mark is removed.
-
-    Raises ValueError if the text is not valid in the encoding that its byte order mark indicates.
-    """
-    encoding = json.detect_encoding(content)
-    if encoding.startswith("utf-8"):
-        return content.removeprefix(codecs.BOM_UTF8)
-    if encoding in ("utf-16", "utf-32"):  # These names are returned only if there is a BOM.
-        try:
-            return content.decode(encoding).encode()
-        except UnicodeDecodeError:
-            raise ValueError(f"it looks like {encoding.upper()}, but cannot be decoded: save it as UTF-8") from None
-    # Without a BOM, the zero bytes may belong to a binary password, which is unlikely to decode to mostly ASCII.
-    text = content.decode(encoding, errors="replace")
-    ascii_count = sum(character in string.printable for character in text)
-    is_wide_text = "\ufffd" not in text and ascii_count > len(text) / 2
-    return text.encode() if is_wide_text else content
 
 
 def has_outer_space(word: object) -> bool:

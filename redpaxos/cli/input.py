@@ -5,7 +5,6 @@ Text stays in UTF-8 until its size is checked, because a Python string takes up 
 
 import codecs
 import errno
-import json
 import re
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,24 +13,13 @@ from typing import Any, BinaryIO
 import click
 
 from redpaxos.errors import RejectedError
-from redpaxos.support.text import read_all, shortened, shortened_utf8, to_utf8, trimmed
+from redpaxos.support.text import decode_text, read_all, shortened, shortened_utf8, trimmed
 
 # Text is treated as JSON if it starts like JSON, even after invisible characters or a quote left by cmd.exe.
 _LIKE_JSON = re.compile(r"""[\s\u200b\ufeff']*[{\["]""")
-# What editors, exports and chat tools put around JSON: whitespace, comments and Markdown code fences.
-_ONE_AROUND = r"[\s\u200b\ufeff]|(?://|#)[^\r\n]*|/\*.*?\*/|<!--.*?-->|(?:```+|~~~+) ?(?i:json[c5]?|[a-z]+(?=\s))?|`"
-# Atomic groups, because possessive quantifiers on groups match wrongly before Python 3.11.5. Each repetition takes
-# memory until its atomic group ends, so the inner group ends after a thousand.
-_AROUND = rf"(?>(?>(?:{_ONE_AROUND}){{1,1000}})*)"
-_WRAPPING = re.compile(_AROUND, re.DOTALL)
-_FIRST_KEY = re.compile(rf'(?>(?:\[{_AROUND}){{0,1000}})\{{{_AROUND}"', re.DOTALL)
 # The length of the prefix that determines whether input is meant as JSON. Longer input is too large for a string
 # anyway.
 _JUDGED_BYTES = 8 * 1024 * 1024
-# Only this much of a value is parsed to recognize JSON, because the parsed objects take up to 50 times the memory.
-_PARSED_CHARACTERS = 1024 * 1024
-# If truncation splits a JSON token, such as `false` or an escape, the parser fails at most this far before the end.
-_WORD_CHARACTERS = 12
 
 
 def bytes_of(argument: str, standard_input: BinaryIO, *, name: str) -> bytes:
@@ -45,13 +33,18 @@ def utf8_of(argument: str, standard_input: BinaryIO, *, name: str) -> bytes:
 
     In both cases one trailing newline is removed.
     """
+    from redpaxos.rpc.arguments import check_size
+
     if argument != "-":
         try:
             return trimmed(argument).encode()
         except UnicodeEncodeError as error:
             raise click.BadParameter(f"{shortened(argument)!a} is not UTF-8", param_hint=name) from error
     with _reading(name):
-        content = to_utf8(read_all(standard_input))
+        content = read_all(standard_input)
+        if not content.isascii():
+            check_size("value", content)
+        decode_text(content)  # Rejects other encodings.
     start = 0
     while content.startswith(codecs.BOM_UTF8, start):
         start += len(codecs.BOM_UTF8)
@@ -104,36 +97,7 @@ def _json_in(content: bytes) -> Any:
         if not text or text.isspace():
             advice = "check the file or variable that it comes from, or use --string to send an empty string"
             raise click.BadParameter(f"it is empty: {advice}", param_hint="VALUE") from error
-        if _LIKE_JSON.match(text):
-            cause = why_not_json(content)
-        elif _is_wrapped_json(text):
-            cause = "JSON has no comments and no code fences"
-        else:
+        if not _LIKE_JSON.match(text):
             return None
-        problem = f"{shortened_utf8(content)} looks like JSON, but is not valid ({cause})"
+        problem = f"{shortened_utf8(content)} looks like JSON, but is not valid ({why_not_json(content)})"
         raise click.BadParameter(f"{problem}; use --string to send it as a string", param_hint="VALUE") from error
-
-
-def _is_wrapped_json(text: str) -> bool:
-    """Return whether JSON follows a comment or a code fence.
-
-    An opening bracket does not prove that, because Markdown and TOML can also have a bracket after a comment. The
-    comment or fence must be followed by one of three things: the first key of an object, a complete JSON value with
-    only comments or fences after it, or the first million characters of a JSON value.
-    """
-    wrapping = _WRAPPING.match(text)
-    start = wrapping.end() if wrapping else 0
-    if not text[:start].strip():
-        return False  # No comment or fence comes first.
-    if _FIRST_KEY.match(text, start):
-        return True
-    parsed = text[start : start + _PARSED_CHARACTERS]
-    try:
-        _, length = json.JSONDecoder().raw_decode(parsed)
-    except json.JSONDecodeError as error:
-        is_cut = len(parsed) == _PARSED_CHARACTERS
-        fails_at_end = error.pos >= len(parsed) - _WORD_CHARACTERS or error.msg.startswith("Unterminated")
-        return is_cut and fails_at_end
-    except (ValueError, RecursionError):
-        return False
-    return _WRAPPING.fullmatch(text, start + length) is not None

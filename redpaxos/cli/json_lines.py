@@ -1,31 +1,21 @@
-"""Read JSON Lines of any length, with any byte order mark and line endings."""
+"""Read JSON Lines of any length, in UTF-8 with any line endings."""
 
 import io
-import json
 from collections.abc import Callable, Generator
 from itertools import count
-from typing import Any, BinaryIO, TypeVar
+from typing import BinaryIO, TypeVar
 
 from msgspec import Raw
 
 from redpaxos.errors import RejectedError
 from redpaxos.rpc.arguments import SIZE_LIMIT, to_json
-from redpaxos.support.text import has_byte_order_mark, shortened
+from redpaxos.support.text import shortened
 
 T = TypeVar("T")
 
 _LINE_CHARACTERS = 16 * 1024 * 1024
 """No cluster accepts a value of this size, so a longer line is not read in full."""
 _ARRAY_ADVICE = "to append each element of a JSON array, convert it to JSON Lines first, as jq -c '.[]' does"
-# The first bytes of compressed files, and the commands that unpack them. No JSON text begins with any of these.
-_UNPACKERS = {
-    b"\x1f\x8b": "gzip -dc",
-    b"BZh": "bzip2 -dc",
-    b"\xfd7zX": "xz -dc",
-    b"\x28\xb5\x2f\xfd": "zstd -dc",
-    b"\x04\x22\x4d\x18": "lz4 -dc",
-    b"PK\x03\x04": "unzip -p",
-}
 
 
 def array_advice(beginning: str) -> str:
@@ -46,22 +36,19 @@ class LineError(Exception):
 
 def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
     """Yield the line number and the JSON text of each non-blank line. Raises LineError."""
-    return read_lines(stream, lambda text: Raw(to_json(Raw(text))), "value", "--lines -")
+    return read_lines(stream, lambda text: Raw(to_json(Raw(text))), "value")
 
 
-def read_lines(
-    stream: BinaryIO, parse: Callable[[bytes], T], noun: str, piped_form: str
-) -> Generator[tuple[int, T], None, None]:
+def read_lines(stream: BinaryIO, parse: Callable[[bytes], T], noun: str) -> Generator[tuple[int, T], None, None]:
     """Yield the number of each non-blank line, and the result of `parse`, whose RejectedError becomes a LineError.
 
-    For error messages, `noun` says what a line holds, and `piped_form` how the command reads standard input.
+    For error messages, `noun` says what a line holds.
     """
-    buffered: Any = stream if isinstance(stream, io.BufferedReader) else io.BufferedReader(stream)
-    text = None
+    # Invalid bytes become surrogates, so that the error can name their line.
+    text = io.TextIOWrapper(stream, "utf-8", "surrogateescape")
     number = 1
     is_first = True
     try:
-        text = _decoded(buffered, piped_form)
         for number in count(1):
             line = text.readline(_LINE_CHARACTERS)
             if not line:
@@ -75,25 +62,10 @@ def read_lines(
                 yield number, value
     except OSError as error:
         raise LineError(f"cannot read line {number}: {error.strerror}") from error
-    except UnicodeDecodeError as error:
-        raise LineError(f"line {number} or a later one is not {error.encoding.upper()}: save it as UTF-8") from error
     finally:
         # A wrapper would close the caller's stream when it is collected.
-        if text is not None and not stream.closed:
+        if not stream.closed:
             text.detach()
-            if buffered is not stream:
-                buffered.detach()
-
-
-def _decoded(stream: io.BufferedReader, piped_form: str) -> io.TextIOWrapper:
-    """Return the stream as text. Invalid characters become surrogates, so that the error can name their line."""
-    head = stream.peek(4)[:4]
-    for magic, command in _UNPACKERS.items():
-        if head.startswith(magic):
-            raise LineError(f"the input is compressed: pipe it through {command} into {piped_form}, with an --id")
-    encoding = json.detect_encoding(head) if has_byte_order_mark(head) else "utf-8"
-    errors = "surrogateescape" if encoding.startswith("utf-8") else "surrogatepass"
-    return io.TextIOWrapper(stream, encoding, errors)
 
 
 def _parsed(line: str, number: int, parse: Callable[[bytes], T], noun: str) -> T | None:
@@ -105,7 +77,7 @@ def _parsed(line: str, number: int, parse: Callable[[bytes], T], noun: str) -> T
     if not content:
         return None
     if "\0" in content:
-        raise LineError(f"line {number} has NUL bytes, like UTF-16 without a byte order mark: save it as UTF-8")
+        raise LineError(f"line {number} has NUL bytes, like UTF-16 or compressed data: save it as plain UTF-8")
     try:
         return parse(content.encode())
     except UnicodeEncodeError as error:

@@ -1,12 +1,10 @@
 """Decode, parse and safely display text that users and other programs provide.
 
-Input may have a byte order mark, be in UTF-16, or have Windows line endings.
+Input is UTF-8, and may have a byte order mark and Windows line endings.
 """
 
 import codecs
 import errno
-import io
-import json
 import math
 import re
 from decimal import Decimal
@@ -14,9 +12,8 @@ from pathlib import Path
 from typing import BinaryIO
 
 _BYTE_ORDER_MARK = "\ufeff"
-# Large enough for the largest value that any cluster accepts, even in UTF-32 or with every character escaped.
+# Large enough for the largest value that any cluster accepts, even with every character escaped.
 _INPUT_BYTES = 64 * 1024 * 1024
-_PIECE_BYTES = 1024 * 1024
 _UNIT_MILLISECONDS = {"d": 86_400_000, "h": 3_600_000, "m": 60_000, "s": 1000, "ms": 1}
 _DURATION = "".join(rf"(?:(?P<{unit}>[0-9]+(?:\.[0-9]+)?|\.[0-9]+) ?{unit} ?)?" for unit in _UNIT_MILLISECONDS)
 _SIZE = r"(?ai)([0-9]{1,20}(?:\.[0-9]{1,20})?) ?(?:([kmgt])(i?))?b?"
@@ -32,13 +29,9 @@ def read_all(stream: BinaryIO) -> bytes:
     Raises OSError with EFBIG if the stream exceeds the size limit, so that a huge stream cannot exhaust memory.
     """
     content = stream.read(_INPUT_BYTES + 1)
-    _check_size(len(content))
-    return content
-
-
-def _check_size(size_bytes: int) -> None:
-    if size_bytes > _INPUT_BYTES:
+    if len(content) > _INPUT_BYTES:
         raise OSError(errno.EFBIG, f"it is larger than {_INPUT_BYTES >> 20} MiB")
+    return content
 
 
 def read_file(path: str | Path) -> bytes:
@@ -49,36 +42,18 @@ def read_file(path: str | Path) -> bytes:
 
 def has_byte_order_mark(content: bytes) -> bool:
     """Return whether the content begins with a byte order mark."""
-    # These three names are returned only if there is a BOM. Otherwise the name is "utf-8", or ends in the byte order.
-    return json.detect_encoding(content) in ("utf-8-sig", "utf-16", "utf-32")
-
-
-def to_utf8(content: bytes) -> bytes:
-    """Convert text to UTF-8 from the encoding that its byte order mark indicates. Unmarked text must be UTF-8.
-
-    The text is converted in chunks, because one emoji makes Python use four bytes for every character of a string.
-    Raises ValueError with the cause if the text is invalid, and OSError as read_all() does.
-    """
-    if b"\0" in content and not has_byte_order_mark(content):
-        raise ValueError("it contains NUL bytes, like UTF-16 without a byte order mark: save it as UTF-8")
-    encoding = json.detect_encoding(content)
-    decoder = codecs.getincrementaldecoder(encoding)()
-    converted = io.BytesIO()
-    for start in range(0, len(content), _PIECE_BYTES):
-        end = min(start + _PIECE_BYTES, len(content))
-        try:
-            converted.write(decoder.decode(content[start:end], final=end == len(content)).encode())
-        except UnicodeDecodeError as error:
-            place = end - len(error.object) + error.start  # The error holds the bytes up to the chunk's end.
-            line = content.count(b"\n", 0, place) + 1
-            raise ValueError(f"line {line} is not {encoding.removesuffix('-sig').upper()}: save it as UTF-8") from error
-        _check_size(converted.tell())
-    return converted.getvalue()
+    return content.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
 
 
 def decode_text(content: bytes) -> str:
-    """Return the text of a small file. Raises the errors of to_utf8()."""
-    return to_utf8(content).decode()
+    """Decode UTF-8, without its byte order mark. Raises ValueError, which never quotes the content."""
+    if b"\0" in content:  # ASCII text in UTF-16 is also valid UTF-8.
+        raise ValueError("it has NUL bytes, like UTF-16: save it as UTF-8")
+    try:
+        return content.decode("utf-8-sig")
+    except UnicodeDecodeError as error:
+        line = error.object.count(b"\n", 0, error.start) + 1
+        raise ValueError(f"line {line} is not UTF-8: save it as UTF-8") from None
 
 
 def trimmed(text: str) -> str:

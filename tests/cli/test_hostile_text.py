@@ -56,8 +56,6 @@ def test_an_endless_file_is_refused_while_it_is_read(redpaxos, command):
 
 EMOJI = "😀".encode()  # One of them makes Python keep four bytes for each character.
 LARGE = {
-    "JSON behind a comment": ("propose -", b"// export\n[", b"[],", b"[]]", 2, "JSON has no comments"),
-    "a string behind a comment": ("decide d -", b'# export\n"', b"xyz", b'"', 2, "JSON has no comments"),
     "broken JSON": ("propose -", b"[", b"[],", b"]", 2, "looks like JSON"),
     "JSON": ("propose -", b"[", b"[],", b"[]]", 3, "a value has at most"),
     "a string": ("propose --string -", EMOJI, b"xyz", b"", 3, "a value has at most"),
@@ -148,7 +146,7 @@ def test_the_client_reports_an_unpaired_surrogate(check):
     ],
 )
 def test_a_broken_plan_is_rejected_with_its_position_or_field(redpaxos, tmp_path, content, cause):
-    (tmp_path / "plan").write_text(content, encoding="utf-16")
+    (tmp_path / "plan").write_text(content, encoding="utf-8-sig")
     assert cause in said(redpaxos("sim", "replay", "--plan", str(tmp_path / "plan")))
 
 

@@ -61,7 +61,7 @@ def has_exactly(client, lines):
     ]
 
 
-@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_entries_keep_their_streams_ids_and_batches(client, encoding):
     assert counts(imported(MIXED, encoding, "\r\n\r\n")) == (13, 0)
     assert client.append_to_streams({"a": [None, "é"], "b": [[]]}, id="batch")["a"][0].is_repeat

@@ -60,7 +60,7 @@ def values_in(nodes: LocalCluster) -> list[Any]:
         TEXT.replace("\n", "\r\n").encode(),
         TEXT.replace("\n", "\r").encode(),
         TEXT.replace("\n", " \n\n\t\n\ufeff").encode(),
-        TEXT.replace("\n", "\r\n").encode("utf-16"),
+        TEXT.replace("\n", "\r\n").encode("utf-8-sig"),
     ],
 )
 def test_encodings_line_ends_and_blank_lines_give_the_same_values(file: Path, content: bytes) -> None:
@@ -147,13 +147,15 @@ def test_the_size_limit_is_that_of_the_nodes(
 @pytest.mark.parametrize(
     ("content", "advice"),
     [
-        (gzip.compress(b"1\n", mtime=0), "gzip -dc"),
-        (bz2.compress(b"1\n"), "bzip2 -dc"),
-        (lzma.compress(b"1\n"), "xz -dc"),
+        (gzip.compress(b"1\n", mtime=0), "save it as"),
+        (bz2.compress(b"1\n"), "save it as"),
+        (lzma.compress(b"1\n"), "save it as"),
+        ("1\r\n".encode("utf-16"), "line 1 has NUL bytes, like UTF-16"),
+        ("1\r\n".encode("utf-16-le"), "line 1 has NUL bytes, like UTF-16"),
         (b"\n" + json.dumps([{"a": 1}, {"a": 2}], indent=2).encode(), "JSON array"),
         (b'[{"a": 1},\n{"a": 2}]', "JSON array"),
     ],
-    ids=["gzip", "bzip2", "xz", "indented", "wrapped"],
+    ids=["gzip", "bzip2", "xz", "UTF-16", "unmarked UTF-16", "indented", "wrapped"],
 )
 def test_a_file_of_another_format_gets_advice(redpaxos: Redpaxos, file: Path, content: bytes, advice: str) -> None:
     file.write_bytes(content)

@@ -17,7 +17,8 @@ from redpaxos.paxos.messages.codec import Codec, Envelope
 from tests.helpers.command_line import Redpaxos, said
 from tests.helpers.logs import own_messages
 
-ENCODINGS = ["utf-8", "utf-8-sig", "utf-16", "utf-32"]
+ENCODINGS = ["utf-8", "utf-8-sig"]
+WIDE_ENCODINGS = ["utf-16", "utf-16-le", "utf-16-be", "utf-32"]
 LINE_ENDS = ["", "\n", "\r\n"]
 CONFIG = 'cluster = "größe"\nmembers = ["n1", "n2"]\n\n[settings]\nheartbeat_seconds = 0.1\n'
 
@@ -34,7 +35,7 @@ def value(argument: str, sent: bytes = b"", *, as_string: bool = False) -> objec
 @pytest.mark.parametrize(("text", "meant"), [('{"größe": 1}', {"größe": 1}), ("größe", "größe"), ("42", 42)])
 @pytest.mark.parametrize("line_end", LINE_ENDS)
 @pytest.mark.parametrize("encoding", ENCODINGS)
-def test_the_same_text_is_the_same_value_in_every_encoding(
+def test_the_same_text_is_the_same_value_however_it_is_saved(
     encoding: str, line_end: str, text: str, meant: object
 ) -> None:
     assert value("-", (text + line_end).encode(encoding)) == meant
@@ -62,43 +63,7 @@ def test_json_after_a_prefix_added_by_other_tools_is_not_a_string(text: str) -> 
         value(text)
 
 
-@pytest.mark.parametrize(
-    "text",
-    [
-        '// exported\n{"host": "db-7"}',
-        "# one\r\n# two\r\n[1, 2]\r\n",
-        '/* two\nlines */ "db-7" // the primary',
-        '// exported\n[{ // with more mistakes\n "host": "db-7",}]',
-        '```json\n{"host": "db-7"}\n```',
-        "```\n42\n```",
-        '`{"host": "db-7"}`',
-    ],
-)
-def test_json_after_a_comment_or_in_a_code_fence_is_not_a_string(text: str) -> None:
-    with pytest.raises(
-        BadParameter, match=r"looks like JSON, but is not valid \(JSON has no comments and no code fences\)"
-    ):
-        value("-", text.encode())
-    assert value(text, as_string=True) == text
-
-
-@pytest.mark.parametrize(
-    "text",
-    [
-        "#42",
-        "#ff0000",
-        "42 # main street",
-        "# Title\n[a link](there)",
-        "# TOML\n[[servers]]\nport = 1",
-        "```sh\nls\n```",
-        "/*/*.py",
-    ],
-)
-def test_text_that_only_begins_like_a_comment_is_a_string(text: str) -> None:
-    assert value(text) == text
-
-
-@pytest.mark.parametrize("text", ["it's {fine}", "//server/share", "a\n{b}", "{}".join("ab")])
+@pytest.mark.parametrize("text", ["it's {fine}", "//server/share", "# Title\n[a link](there)", "a\n{b}", "{}".join("ab")])
 def test_text_that_has_brackets_later_is_a_string(text: str) -> None:
     assert value(text) == value("-", text.encode()) == text
 
@@ -112,12 +77,11 @@ def test_an_empty_transaction_is_named(redpaxos: Redpaxos) -> None:
     [
         ("größe".encode("cp1252"), "line 1 is not UTF-8"),
         ("first\nthe größe".encode("latin-1"), "line 2 is not UTF-8"),
-        ("size".encode("utf-16-le"), "like UTF-16 without a byte order mark"),
-        ("размер\r\n".encode("utf-16-le"), "like UTF-16 without a byte order mark"),
-        ("size".encode("utf-16")[:-1], "line 1 is not UTF-16"),
+        *(("size".encode(encoding), "NUL bytes, like UTF-16: save it as UTF-8") for encoding in WIDE_ENCODINGS),
+        ("размер".encode("utf-16"), "line 1 is not UTF-8"),
     ],
 )
-def test_text_in_an_undeclared_encoding_is_rejected(sent: bytes, cause: str) -> None:
+def test_text_in_another_encoding_is_rejected(sent: bytes, cause: str) -> None:
     with pytest.raises(BadParameter, match=cause):
         value("-", sent)
 
@@ -155,26 +119,34 @@ def test_the_store_keeps_binary_data_and_drops_one_trailing_newline_of_text(
 # ---- the configuration file ------------------------------------------------------------------------------------------
 
 
-@pytest.mark.parametrize("line_end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("line_end", ["\n", "\r\n"])
 @pytest.mark.parametrize("encoding", ENCODINGS)
-def test_the_configuration_file_is_the_same_in_every_encoding(tmp_path: Path, encoding: str, line_end: str) -> None:
+def test_the_configuration_file_is_the_same_however_it_is_saved(tmp_path: Path, encoding: str, line_end: str) -> None:
     file = tmp_path / "redpaxos.toml"
     file.write_bytes(CONFIG.replace("\n", line_end).encode(encoding))
     config = read_config(file)
     assert (config.cluster, config.members, config.settings.heartbeat_seconds) == ("größe", ["n1", "n2"], 0.1)
 
 
-def test_a_configuration_file_in_another_encoding_is_refused_with_its_line(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("encoding", "cause"),
+    [("cp1252", "line 2 is not UTF-8"), *((encoding, "it has NUL bytes, like UTF-16") for encoding in WIDE_ENCODINGS)],
+)
+def test_a_configuration_file_in_another_encoding_is_refused_with_the_cause(tmp_path, encoding, cause):
     file = tmp_path / "redpaxos.toml"
-    file.write_bytes(("# here\n" + CONFIG).encode("cp1252"))
-    with pytest.raises(ConfigurationError, match="is not TOML: line 2 is not UTF-8: save it as UTF-8"):
+    file.write_bytes(("# here\n" + CONFIG).encode(encoding))
+    with pytest.raises(ConfigurationError, match=f"is not TOML: {cause}: save it as UTF-8"):
         read_config(file)
 
 
 @pytest.mark.parametrize(
     ("text", "cause"),
-    [('\ncluster =\u00a0"c"', r"column 10\): found the invisible character '.xa0'"), ("a=" + "[" * 5000, "nested")],
-    ids=["no-break space", "depth"],
+    [
+        ('\ncluster =\u00a0"c"', "at line 2, column 10"),
+        ('# demo\rcluster = "c"\r', "at line 1, column 7"),
+        ("a=" + "[" * 5000, "is not TOML"),
+    ],
+    ids=["no-break space", "bare carriage return", "depth"],
 )
 def test_a_configuration_that_is_not_toml_is_rejected_with_the_cause(tmp_path: Path, text: str, cause: str) -> None:
     (tmp_path / "redpaxos.toml").write_bytes(text.encode())

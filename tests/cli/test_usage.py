@@ -114,7 +114,7 @@ BAD_FILES = [
     ("[settings]\nretry_seconds = inf", "retry_seconds must be at most 86400, found inf"),
     ("[settings]\nvalue_bytes = 16777216", "value_bytes, batch_bytes and page_bytes must be at most 8388608 together"),
     ("cluster = ", "not TOML"),
-    ("timeout = 10s", "a duration with a unit needs quotes"),
+    ("timeout = 10s", "at line 1, column 13"),
     ('timeout = "soon"', "timeout must be a number, or a duration"),
 ]
 

@@ -100,8 +100,8 @@ def test_elect_ignores_the_gateway_address_in_a_shared_file(tmp_path):
     assert (parsed["cluster_name"], parsed["listen"]) == ("c", False)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16"])
-@pytest.mark.parametrize("newline", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
+@pytest.mark.parametrize("newline", ["\n", "\r\n"])
 def test_the_users_file_is_read_as_editors_save_it(tmp_path, encoding, newline):
     (tmp_path / "u.toml").write_text(f'[users.a]\npassword = "{DECOY}"\nkeys = ["é"]\n', encoding, newline=newline)
     assert read_users(tmp_path / "u.toml")[b"a"].keys == ("é",)

@@ -26,24 +26,19 @@ def login_in(file):
 
 @pytest.mark.parametrize("line_end", ["\n", "\r\n"], ids=ascii)
 @pytest.mark.parametrize("mark", ["", "\ufeff"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le"])
-@pytest.mark.slow
-def test_a_login_is_the_same_in_every_encoding(file, encoding, mark, line_end, caplog):
-    file.write_bytes(f"{mark}app{line_end}größe{line_end}  {line_end}".encode(encoding))
+def test_a_login_is_the_same_however_it_is_saved(file, mark, line_end, caplog):
+    file.write_bytes(f"{mark}app{line_end}größe{line_end}  {line_end}".encode())
     assert login_in(file).get().words == (b"app", "größe".encode())
     assert messages_from(caplog, "passwords") == []
 
 
-@pytest.mark.parametrize("password", [b"\x91\x00\xf3\x17\xa0\x88", b"a\x00b", "größe".encode("latin-1")])
-def test_a_password_that_is_not_text_is_unchanged(file, password):
-    file.write_bytes(password)
-    assert login_in(file).get().words == (password,)
-
-
-def test_a_login_in_broken_utf_16_is_refused_with_the_cause(file):
-    file.write_bytes("hush".encode("utf-16") + b"\n")
-    with pytest.raises(TransportDownError, match="it looks like UTF-16, but cannot be decoded: save it as UTF-8"):
+@pytest.mark.parametrize("encoding", ["utf-16", "utf-16-le", "utf-16-be", "utf-32", "latin-1"])
+def test_a_login_in_another_encoding_is_refused_without_quoting_it(file, encoding):
+    file.write_bytes("hüsh".encode(encoding))
+    with pytest.raises(TransportDownError) as raised:
         login_in(file).get()
+    causes = ("it has NUL bytes, like UTF-16", "line 1 is not UTF-8")
+    assert str(raised.value) in [f"the credentials file {file}: {cause}: save it as UTF-8" for cause in causes]
 
 
 @pytest.mark.parametrize("word", ["hush ", "hush\t", " hush", "hush\u00a0", "hush\u200b"], ids=ascii)
@@ -72,7 +67,7 @@ def test_tokens_that_all_end_with_a_space_get_one_warning(file, caplog):
     assert len(messages_from(caplog, "passwords")) == 1
 
 
-def test_a_secret_in_utf_16_without_a_bom_keeps_its_bytes_and_gets_a_warning(file, caplog):
-    file.write_bytes("hush".encode("utf-16-le"))
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16", "utf-16-le", "latin-1"])
+def test_a_secret_keeps_its_bytes_in_every_encoding(file, encoding):
+    file.write_bytes("hüsh".encode(encoding))
     assert secret_in({"secret_file": str(file)}) == file.read_bytes()
-    assert "is not UTF-8, and its bytes are the secret" in caplog.text

@@ -14,7 +14,7 @@ from redpaxos.cli.exit_codes import ExitCode
 from redpaxos.cli.options import Command, output_option
 from redpaxos.cli.output import print_json
 from redpaxos.cli.repeated import CheckedCommand
-from redpaxos.support.text import read_file, to_utf8
+from redpaxos.support.text import decode_text, read_file
 
 if TYPE_CHECKING:
     from redpaxos.simulation.runs.campaign import Campaign, Totals
@@ -189,7 +189,7 @@ def _load_plan(path: Path) -> "Plan":
     from redpaxos.simulation.scenarios.plan import Plan
 
     try:
-        return struct_from_json(to_utf8(read_file(path)), Plan)
+        return struct_from_json(decode_text(read_file(path)).encode(), Plan)
     except ValueError as error:
         raise click.BadParameter(
             f"{path} is not a plan of `redpaxos sim shrink`: {error}", param_hint="--plan"

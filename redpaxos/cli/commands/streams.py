@@ -41,8 +41,7 @@ def import_(*, file: str, import_id: str | None, cluster: Cluster, timeout: floa
     Each line of FILE is a JSON object with value, and optionally stream, version, id and headers, as `log show -o json`
     prints it. Use - for standard input. The entries keep their order, but get new revisions and times. An entry without
     an id may get one. A field that `log show` does not print is an error. A line with a count begins a batch, which
-    stays one append. From a pipe, a line is sent within a second, or when its batch is complete. FILE may be UTF-8, or
-    UTF-16 with a byte order mark.
+    stays one append. From a pipe, a line is sent within a second, or when its batch is complete. FILE must be UTF-8.
 
     \b
     Example:

@@ -22,7 +22,7 @@ from redpaxos.rpc.invalid import struct_from_json
 from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import WALK
-from redpaxos.support.text import read_file, to_utf8
+from redpaxos.support.text import decode_text, read_file
 
 T = TypeVar("T")
 
@@ -97,7 +97,7 @@ class Campaign(Struct):
     def load(cls, path: Path) -> "Campaign":
         """Read a campaign from a file. Raise ValueError with a one-line message if the file is invalid."""
         try:
-            return struct_from_json(to_utf8(read_file(path)), cls, _counter)
+            return struct_from_json(decode_text(read_file(path)).encode(), cls, _counter)
         except ValueError as error:
             raise ValueError(f"{path} has no results of `redpaxos sim run`: {error}") from error
 
