@@ -1,4 +1,4 @@
-"""Options and synonyms shared by several commands.
+"""Options shared by several commands.
 
 An option's value comes from the command line, the environment, the configuration file or the default, in that order.
 """
@@ -44,8 +44,6 @@ _ARGUMENTS = {"name": "node_name", "cluster": "cluster_name", "output": "as_json
 # Options that take a comma-separated list, and may be repeated.
 _COMMA_LISTS = ("members", "roles", "machines")
 _LOG_LEVELS = ("debug", "info", "warning", "error", "critical")
-# `--help` lists only the names on the right.
-_SYNONYMS = {"set": "put", "delete": "del", "rm": "del", "list": "ls"}
 
 
 class Cluster(NamedTuple):
@@ -514,19 +512,3 @@ def _read_secret(file: str | None, option: str) -> bytes:
         return read_secret(file)
     except ConfigurationError as error:
         raise click.BadParameter(str(error), param_hint=option) from error
-
-
-class SynonymGroup(click.Group):
-    """A group that also accepts the command names of etcdctl and redis-cli, such as `kv set` for `kv put`."""
-
-    def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Return the command with this name or synonym."""
-        return self.commands.get(cmd_name) or self.commands.get(_SYNONYMS.get(cmd_name, ""))
-
-    def resolve_command(
-        self, ctx: click.Context, args: list[str]
-    ) -> tuple[str | None, click.Command | None, list[str]]:
-        """Return the command's real name instead of the synonym, because click derives variable names from it."""
-        _, command, rest = super().resolve_command(ctx, args)
-        name = None if command is None else command.name
-        return name, command, rest

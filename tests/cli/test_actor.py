@@ -28,7 +28,7 @@ def run(redis_server, tmp_path, monkeypatch, request):
     monkeypatch.setenv("REDPAXOS_CLUSTER", f"actors-{secrets.token_hex(4)}")
     monkeypatch.setenv("REDPAXOS_REDIS", redis_server.unix_url)
     monkeypatch.setenv("REDPAXOS_MEMBERS", "a1")
-    monkeypatch.setenv("REDPAXOS_ACTOR_RUN_STOP_TIMEOUT", "60")
+    monkeypatch.setenv("REDPAXOS_STOP_TIMEOUT", "60")
     with ExitStack() as held:
         yield lambda *words, group="actor", **how: Command([group, "run", *words], held, **how)
 
@@ -40,16 +40,13 @@ def test_it_has_every_option_and_variable_of_node_run():
     assert options("actor") ^ options("node") == {("kind", None), ("--stop-timeout", "REDPAXOS_STOP_TIMEOUT")}
 
 
-@pytest.mark.parametrize(
-    ("variable", "value"),
-    [("CONFIG", "slow.toml"), ("STOP_TIMEOUT", "2m"), ("ACTOR_RUN_STOP_TIMEOUT", "120")],
-)
+@pytest.mark.parametrize(("variable", "value"), [("CONFIG", "slow.toml"), ("STOP_TIMEOUT", "2m")])
 def test_the_stop_timeout_can_come_from_the_file_or_a_variable(tmp_path, monkeypatch, variable, value):
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv(f"REDPAXOS_{variable}", value)
     (tmp_path / "slow.toml").write_text('stop_timeout = "2m"')
     words = ["acceptor", "a1", "--cluster", "demo", "--members", "a1"]
-    context = cli.commands["actor"].commands["run"].make_context("run", words, auto_envvar_prefix="REDPAXOS_ACTOR_RUN")
+    context = cli.commands["actor"].commands["run"].make_context("run", words)
     assert context.params["stop_timeout"] == 120
 
 

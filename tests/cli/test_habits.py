@@ -1,4 +1,4 @@
-"""Commands familiar from etcdctl and redis-cli either work, or name their equivalent."""
+"""Commands familiar from etcdctl either work, or are usage errors."""
 
 import os
 from contextlib import contextmanager
@@ -13,19 +13,15 @@ pytestmark = pytest.mark.server
 
 
 @pytest.mark.slow
-def test_set_get_by_prefix_list_and_delete(cluster):
+def test_put_get_by_prefix_list_and_delete(cluster):
     for key in ("shop/a", "shop/b", "shot"):
-        assert cluster("kv", "set", key, "1").exit_code == 0
+        assert cluster("kv", "put", key, "1").exit_code == 0
     found = cluster("kv", "get", "--prefix", "shop/", "-o", "json")
     assert [item["key"] for item in lines_of(found)] == ["shop/a", "shop/b"]
-    assert cluster("kv", "get", "shop/", "--prefix").stdout == cluster("kv", "list", "shop/").stdout != ""
-    assert cluster("kv", "delete", "--prefix", "shop/").stdout == "2\n"
+    assert cluster("kv", "get", "shop/", "--prefix").stdout == cluster("kv", "ls", "shop/").stdout != ""
+    assert cluster("kv", "del", "--prefix", "shop/").stdout == "2\n"
     nothing = cluster("kv", "get", "--prefix", "shop/")
     assert (nothing.exit_code, nothing.stdout) == (0, "")
-
-
-def test_a_synonym_reads_the_variables_of_its_command(cluster):
-    assert "previous" in cluster("kv", "set", "k", "v", "-o", "json", env={"REDPAXOS_KV_PUT_PREVIOUS": "1"}).stdout
 
 
 @pytest.mark.parametrize(
@@ -43,11 +39,11 @@ def test_lock_runs_a_command_without_the_word_run(cluster, before):
         (("lock", "release", "true"), "redpaxos lock run NAME COMMAND"),
         (("elect", "chief"), "either HOLDER"),
         (("--cluster", "demo", "health"), "options follow the command"),
-        (("set", "a", "1"), "Did you mean redpaxos kv set or redpaxos quota set?"),
-        (("endpoint", "health"), "Did you mean redpaxos health or redpaxos status?"),
+        (("lock", "list", "true"), "redpaxos lock ls lists the holders"),
+        (("kv", "set", "a", "1"), "No such command 'set'"),
     ],
 )
-def test_an_unknown_command_names_its_equivalent(cluster, arguments, advice):
+def test_an_unknown_command_is_a_usage_error(cluster, arguments, advice):
     result = cluster(*arguments)
     assert result.exit_code == 2
     assert advice in said(result)
@@ -95,7 +91,7 @@ def test_candidates_lead_in_sequence_and_a_listener_sees_each(cluster, redis_ser
             of_first.await_text("a leads chief, token ")
             seen.await_text("a leads chief")
             with elect(redis_server, "chief", "b", "--ttl", "6", "-o", "json") as (second, of_second):
-                eventually(lambda: "chief  b waits" in cluster("lock", "list").stdout)
+                eventually(lambda: "chief  b waits" in cluster("lock", "ls").stdout)
                 assert of_second.read_text() == ""
                 first.terminate()
                 assert first.wait(20) == 0

@@ -1,14 +1,12 @@
-"""A repeated option drops no value silently: lists are joined, and other options warn."""
+"""The lists of a repeated option are joined, and any other option takes its last value."""
 
 import signal
 import sys
 
-import click
 import pytest
 
 from redpaxos import connect
 from redpaxos.cli import cli
-from redpaxos.cli.repeated import CheckedCommand
 from tests.helpers.command_line import CLUSTER, DEADLINE_SECONDS
 
 NODE = "node run n1 --cluster c"
@@ -18,15 +16,6 @@ def parse(line):
     """Return the parameters of a subcommand, without running it."""
     group, name, *arguments = line.split()
     return cli.commands[group].commands[name].make_context(name, arguments).params
-
-
-def commands_of(group):
-    for command in group.commands.values():
-        yield from commands_of(command) if isinstance(command, click.Group) else [command]
-
-
-def test_every_command_checks_for_repeated_options():
-    assert [command for command in commands_of(cli) if not isinstance(command, CheckedCommand)] == []
 
 
 def test_lists_are_joined(capsys):
@@ -65,32 +54,8 @@ def test_lists_from_different_sources_override_each_other(monkeypatch, tmp_path)
     assert parse(f"{NODE} --members n1")["members"] == ("n1",)
 
 
-@pytest.mark.parametrize(
-    ("line", "option", "parameter", "value"),
-    [
-        (
-            "kv get key --cluster c --credentials-command one --credentials-command=two",
-            "--credentials-command",
-            "credentials_command",
-            "two",
-        ),
-        ("kv get key --cluster c --output text -ojson", "--output", "as_json", True),
-        ("lock run --cluster c --ttl 5 job --ttl 7 true", "--ttl", "ttl", 7),
-    ],
-)
-def test_the_last_single_value_is_used_with_a_warning(capsys, line, option, parameter, value):
-    assert parse(line)[parameter] == value
-    warning = f"redpaxos: warning: {option} takes one value but was given several; only the last is used\n"
-    assert capsys.readouterr().err == warning
-
-
-@pytest.mark.parametrize(
-    "line",
-    ["kv get key --cluster c --cluster c --prefix --prefix", "lock run job --cluster c --ttl 5 echo --ttl 6 --ttl 7"],
-)
-def test_there_is_no_warning_if_no_value_is_dropped(capsys, line):
-    parse(line)
-    assert capsys.readouterr().err == ""
+def test_the_last_single_value_is_used():
+    assert parse("lock run --cluster c --ttl 5 job --ttl 7 echo --ttl 9")["ttl"] == 7
 
 
 def test_a_machine_that_is_replaced_gives_a_warning(monkeypatch, capsys):

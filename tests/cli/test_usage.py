@@ -96,9 +96,6 @@ MUTANTS = [
     (("sim", "run", "--runs", "1", "--resume", "/dev/null/x.json"), "cannot use /dev/null/x.json"),
     (("demo", "--keep", "--in-process"), "--in-process"),
     (("juggle",), "No such command 'juggle'; see redpaxos --help"),
-    (("put", "a", "1"), "No such command 'put'. Did you mean redpaxos kv put? See redpaxos --help"),
-    (("run", "n1"), "Did you mean redpaxos node run or redpaxos lock run or redpaxos gateway run or redpaxos sim run?"),
-    (("run", "acceptor", "a1"), "Did you mean redpaxos actor run or"),
     (("stat",), "Did you mean 'status'? See redpaxos --help"),
 ]
 

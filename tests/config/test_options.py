@@ -107,28 +107,18 @@ def test_the_users_file_is_read_as_editors_save_it(tmp_path, encoding, newline):
     assert read_users(tmp_path / "u.toml")[b"a"].keys == ("é",)
 
 
-@pytest.mark.parametrize(
-    ("typo", "known"),
-    [
-        ("CLUSTR", "CLUSTER"),
-        ("DATADIR", "DATA_DIR"),
-        ("NAEM", "NAME"),
-        ("SECRET", "SECRET_FILE"),
-        ("REDIS_URL", "REDIS"),
-        ("KV_PUT_TLL", "KV_PUT_TTL"),
-    ],
-)
-@pytest.mark.slow
-def test_a_misspelled_variable_gets_a_warning_without_its_value(redpaxos, typo, known):
+@pytest.mark.parametrize("typo", ["CLUSTR", "SECRET", "KV_PUT_TTL", "VERSION"])
+def test_an_unknown_variable_gets_a_warning_without_its_value(redpaxos, monkeypatch, typo):
+    monkeypatch.setattr("redpaxos.config.variables._reported", set())
     result = redpaxos("gateway", "hash", input="x", env={f"REDPAXOS_{typo}": "hunter2"})
     assert result.exit_code == 0
-    assert f"REDPAXOS_{typo} is ignored; did you mean REDPAXOS_{known}?" in said(result)
+    assert f"REDPAXOS_{typo} is ignored" in said(result)
     assert "hunter2" not in result.output
 
 
 def test_known_variables_and_those_of_kubernetes_services_get_no_warning(redpaxos):
     links = ("PORT", "PORT_9400_TCP_ADDR", "SERVICE_HOST", "SERVICE_PORT", "SERVICE_PORT_HTTP")
-    names = ("LOCK_TOKEN", "KV_PUT_TTL", "LISTEN", "REDIS_IMAGE", *links, *(f"REDIS_{link}" for link in links))
+    names = ("LOCK_TOKEN", "LISTEN", "REDIS_IMAGE", *links, *(f"REDIS_{link}" for link in links))
     assert redpaxos("gateway", "hash", input="x", env={f"REDPAXOS_{name}": "1" for name in names}).stderr == ""
 
 

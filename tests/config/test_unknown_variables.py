@@ -7,14 +7,12 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos import AddressError, connect, serve, textbook
-from redpaxos.cli import cli
-from redpaxos.cli.variables import command_variables
 from redpaxos.client.shared import client_of
 from redpaxos.config import variables
 from redpaxos.config.options import ConfigFile
 from tests.helpers.logs import messages_from
 
-WARNING = "unknown environment variable REDPAXOS_SECRET is ignored; did you mean REDPAXOS_SECRET_FILE?"
+WARNING = "unknown environment variable REDPAXOS_SECRET is ignored"
 
 
 @pytest.fixture(autouse=True)
@@ -54,16 +52,9 @@ def test_the_command_line_warns_of_any_name_and_the_library_does_not_repeat_it(r
     monkeypatch.setenv("REDPAXOS_EMPTY", "")
     result = redpaxos("gateway", "hash", input="x")
     assert len(result.stderr.splitlines()) == 4
-    for expected in (WARNING, "REDPAXOS_COLOUR\\x1b is ignored", "REDPAXOS_REDIS_PORT is", "[settings] table"):
+    for expected in (WARNING, "REDPAXOS_COLOUR\\x1b is ignored", "REDPAXOS_REDIS_PORT is", "_SECONDS is"):
         assert expected in result.stderr
     assert "hunter2" not in result.output
-    variables.warn_of_unknown_variables(os.environ)
-    assert messages_from(caplog, "variables") == []
-
-
-def test_a_program_is_not_warned_of_the_variables_of_commands(monkeypatch, caplog):
-    for name in set(command_variables(cli)) - {"VERSION"}:
-        monkeypatch.setenv(f"REDPAXOS_{name}", "1")
     variables.warn_of_unknown_variables(os.environ)
     assert messages_from(caplog, "variables") == []
 

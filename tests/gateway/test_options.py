@@ -21,7 +21,7 @@ METRICS = """ready files_valid connections subscriptions commands_total command_
 
 
 @pytest.mark.parametrize("key", ["listen", "users_file", "tls_cert_file", "tls_key_file", "redis_server_path", "http"])
-def test_each_option_has_its_flag_variables_and_file_key(key, tmp_path, monkeypatch):
+def test_each_option_has_its_flag_variable_and_file_key(key, tmp_path, monkeypatch):
     seen = []
     monkeypatch.setattr(
         cli.commands["gateway"].commands["run"], "callback", lambda **options: seen.append(options[key])
@@ -31,9 +31,8 @@ def test_each_option_has_its_flag_variables_and_file_key(key, tmp_path, monkeypa
     command = ["gateway", "run", "--cluster", "demo"]
     CliRunner().invoke(cli, [*command, "--" + key.replace("_", "-"), "flag"])
     CliRunner().invoke(cli, command, env={f"REDPAXOS_{key}".upper(): "variable"})
-    CliRunner().invoke(cli, command, env={f"REDPAXOS_GATEWAY_RUN_{key}".upper(): "command variable"})
     CliRunner().invoke(cli, [*command, "--config", str(config)])
-    assert seen == ["flag", "variable", "command variable", "file"]
+    assert seen == ["flag", "variable", "file"]
 
 
 @pytest.mark.slow

@@ -17,7 +17,6 @@ from redpaxos.cli.options import (
     Cluster,
     Position,
     Seconds,
-    SynonymGroup,
     Text,
     connect_timeout_option,
     output_option,
@@ -70,7 +69,7 @@ _consistency_option = click.option(
 )
 
 
-@click.group(cls=SynonymGroup)
+@click.group()
 def kv() -> None:
     """Read and write the replicated key-value store.
 

@@ -16,7 +16,6 @@ from redpaxos.cli.options import (
     Cluster,
     Name,
     Seconds,
-    SynonymGroup,
     Text,
     timeout_option,
     unused_option,
@@ -43,10 +42,10 @@ _CHECK_SHARE = 1 / 3  # Check the lock again.
 _STOP_SHARE = 2 / 3  # Without a confirmation by then, signal the command to stop.
 _KILL_SHARE = 0.9  # Kill the command, shortly before the lock can expire.
 # These look like subcommands. If accepted as lock names, they would run the next word as a program.
-_VERBS = ("acquire", "release", "unlock", "status")
+_VERBS = ("acquire", "release", "unlock", "status", "list")
 
 
-class LockGroup(SynonymGroup):
+class LockGroup(click.Group):
     """A group that treats `lock NAME COMMAND` as `lock run NAME COMMAND`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
