@@ -27,7 +27,7 @@ RUN --mount=type=secret,id=pip.conf \
     fi \
     && pip install --quiet --constraint constraints.txt hatchling \
     && pip wheel --quiet --no-build-isolation --no-deps --wheel-dir /wheel . \
-    && /opt/redpaxos/bin/pip install --quiet --constraint constraints.txt "$(echo /wheel/*.whl)[asyncio,fast,gateway,server]" \
+    && /opt/redpaxos/bin/pip install --quiet --constraint constraints.txt "$(echo /wheel/*.whl)[asyncio,gateway,server]" \
     && /opt/redpaxos/bin/pip uninstall --quiet --yes setuptools
 
 FROM python:3.11-slim-bookworm

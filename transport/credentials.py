@@ -28,8 +28,8 @@ from functools import partial
 from typing import Any
 from weakref import WeakSet
 
-from redpaxos.support.threads import start_thread
 from redpaxos.support.text import decode_text
+from redpaxos.support.threads import start_thread
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.passwords import has_outer_space, warn_of_spaces
 

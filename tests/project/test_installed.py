@@ -255,7 +255,7 @@ def test_it_is_installed_over_the_last_release_keeps_the_data_and_runs_the_readm
         assert environment.run("redpaxos", "--version") == f"redpaxos {VERSION}\n"
         run_on_the_kept_node(environment, server, "kv", "put", "written by", "the last release")
 
-        requirement = f"redpaxos[apscheduler,asyncio,celery,fast,pytest] @ {source_of(kind, wheel, tmp_path)}"
+        requirement = f"redpaxos[apscheduler,asyncio,celery,pytest] @ {source_of(kind, wheel, tmp_path)}"
         environment.install("--upgrade", "--no-build-isolation", requirement)
         assert environment.run("redpaxos", "--version") == f"redpaxos {__version__}\n"
         imported = environment.run("python", "-c", "import redpaxos; print(redpaxos.__file__)")

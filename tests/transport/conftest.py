@@ -5,22 +5,18 @@ import pytest
 
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
-from redpaxos.transport.redis import link, polled
-from redpaxos.transport.redis.fallbacks import PlainParser, SelectPoller
 from tests.helpers.servers import RedisServer
 from tests.transport.dying_server import DyingServer
 from tests.transport.polling_thread import PollingThread
 
-OVER_SERVERS = ("fallbacks", "threaded", "polled", "one of two dies")
+OVER_SERVERS = ("without poll", "threaded", "polled", "one of two dies")
 KINDS = ["memory", "fakeredis", *(pytest.param(kind, marks=pytest.mark.server) for kind in OVER_SERVERS)]
 
 
 def opener(kind, request):
     """Return a function that opens transports of a kind."""
-    if kind == "fallbacks":
-        monkeypatch = request.getfixturevalue("monkeypatch")
-        monkeypatch.setattr(link, "make_parser", PlainParser)
-        monkeypatch.setattr(polled, "make_poller", SelectPoller)
+    if kind == "without poll":
+        request.getfixturevalue("monkeypatch").delattr("selectors.PollSelector", raising=False)
     return PollingThread if kind == "polled" else open_transport
 
 
@@ -50,7 +46,7 @@ def server():
         yield running
 
 
-@pytest.fixture(params=["fallbacks", "polled"])
+@pytest.fixture(params=["without poll", "polled"])
 def connect(request):
     """Yield a function that makes transports of one kind, and close them after the test."""
     made = []

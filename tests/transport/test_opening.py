@@ -1,4 +1,4 @@
-"""Test how a URL becomes a transport: the parser, the first attempt to connect, and when redis-py is imported."""
+"""Test how a URL becomes a transport: the first attempt to connect, and when redis-py is imported."""
 
 import errno
 import gc
@@ -11,28 +11,9 @@ import pytest
 
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.open import open_transport
-from redpaxos.transport.redis.fallbacks import make_parser
 from redpaxos.transport.redis.login import connect
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.urls import parse_url
-
-
-def test_without_hiredis_replies_are_parsed_alike_however_they_are_cut(monkeypatch):
-    stream = bytearray(
-        b"*3\r\n$9\r\nsubscribe\r\n$0\r\n\r\n:1\r\n-NOPERM no\r\n*3\r\n$7\r\nmessage\r\n$1\r\nx\r\n$2\r\n\r\n\r\n"
-    )
-    fast = make_parser()
-    monkeypatch.setitem(sys.modules, "hiredis", None)
-    plain = make_parser()
-    assert type(plain) is not type(fast)
-    for start in range(len(stream)):
-        for parser in (fast, plain):
-            parser.feed(stream, start, 1)
-        assert str(plain.gets()) == str(fast.gets())
-    for parser in (fast, plain):
-        parser.feed(bytearray(b"HTTP\r\n"), 0, 6)
-        with pytest.raises(ValueError, match="H"):
-            parser.gets()
 
 
 def test_redis_py_is_not_imported_before_it_is_needed():

@@ -7,6 +7,7 @@ The transports
     fake           uses fakeredis, which has no sockets
     subscriptions  a transport's subscriptions, and delivery to them
     bursts         lets other messages overtake a burst on one channel
+    waker          interrupts the polling thread's wait
 
 One server
     dialer         connects on its own thread, and detects a failover
@@ -14,7 +15,6 @@ One server
     link           two non-blocking sockets
     heartbeat      when to send a heartbeat, to time out, and to reconnect
     permissions    detects which publishes an ACL denies
-    fallbacks      replacements for hiredis, poll() and eventfd() where they are missing
 
 Finding a server
     urls           parses URLs into addresses

@@ -11,9 +11,9 @@ import threading
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
+from selectors import EVENT_WRITE
 
 from redpaxos.transport.base import Transport
-from redpaxos.transport.redis.fallbacks import WRITABLE
 from redpaxos.transport.redis.threaded import ThreadedTransport
 
 
@@ -91,5 +91,5 @@ class _LoopPoller:
         self._files = files
         for descriptor, events in files.items():
             self._loop.add_reader(descriptor, self.poll)
-            if events & WRITABLE:
+            if events & EVENT_WRITE:
                 self._loop.add_writer(descriptor, self.poll)

@@ -11,13 +11,10 @@ A busy event loop does not read its socket. Before each cycle it therefore reads
 messages are queued here instead of in the server's buffer.
 """
 
-import os
-import select
 import socket
 import threading
 from collections import deque
 from collections.abc import Callable
-from contextlib import ExitStack
 from functools import partial
 from typing import Any, Protocol
 
@@ -218,7 +215,7 @@ class Mailbox:
                 self._pipe = _open_pipe()
                 # A command queued before the pipe existed wrote no byte, so wait() must not try to read one.
                 self._interrupted.clear()
-            self._transport.wake_on(self._pipe.descriptor)
+            self._transport.wake_on(self._pipe.receiver.fileno())
             self._transport.offer_single_payloads(self.deliver, offer)
             self._wait = self._transport.poll
 
@@ -235,7 +232,7 @@ class Mailbox:
             if not self._interrupted.is_set():
                 self._interrupted.set()
                 if self._pipe is not None:
-                    self._pipe.write(b"!")
+                    self._pipe.sender.send(b"!")
 
     def wait(self) -> bool:
         """Block until a cycle is due and return True, or return False if the event loop must stop.
@@ -256,7 +253,7 @@ class Mailbox:
                 with self._lock:
                     self._interrupted.clear()
                     if self._pipe is not None:
-                        self._pipe.read(1)
+                        self._pipe.receiver.recv(1)
             if self._commands:
                 return self._commands.popleft()
 
@@ -270,30 +267,14 @@ class Mailbox:
 
 
 class _Pipe:
-    """A pipe that wakes the event loop.
-
-    Where poll() is missing, a pair of sockets replaces the pipe, because select() accepts only sockets on Windows.
-    """
-
-    read: Callable[[int], bytes]
-    write: Callable[[bytes], int]
+    """A pair of sockets that wakes the event loop. Windows cannot wait for an operating system's pipe."""
 
     def __init__(self) -> None:
-        ends = ExitStack()
-        self.close = ends.close
-        if hasattr(select, "poll"):
-            self.descriptor, writing = os.pipe()
-            ends.callback(os.close, self.descriptor)
-            ends.callback(os.close, writing)
-            self.read = partial(os.read, self.descriptor)
-            self.write = partial(os.write, writing)
-        else:
-            receiver, sender = socket.socketpair()
-            ends.enter_context(receiver)
-            ends.enter_context(sender)
-            self.descriptor = receiver.fileno()
-            self.read = receiver.recv
-            self.write = sender.send
+        self.receiver, self.sender = socket.socketpair()
+
+    def close(self) -> None:
+        self.receiver.close()
+        self.sender.close()
 
 
 def _open_pipe() -> _Pipe:

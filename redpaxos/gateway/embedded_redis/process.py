@@ -16,11 +16,12 @@ from contextlib import suppress
 from pathlib import Path
 from typing import TypeAlias
 
+import hiredis
+
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import IN_SCRIPTS, SCRIPT_COMMANDS
 from redpaxos.gateway.embedded_redis.framing import Exchange
-from redpaxos.transport.redis.fallbacks import make_parser
 
 Section: TypeAlias = list[tuple[bytes, bytes]]
 """The (channel, message) pairs that were published between two markers."""
@@ -72,7 +73,7 @@ class EmbeddedRedisProcess:
         self._guard: subprocess.Popen[bytes] | None = None
         self._commands = socket.socket(socket.AF_UNIX)
         self._events = socket.socket(socket.AF_UNIX)
-        self._event_parser = make_parser()
+        self._event_parser = hiredis.Reader(protocolError=ValueError)
         # The state of the request in flight:
         self._unsent = b""
         self._exchange: Exchange | None = None

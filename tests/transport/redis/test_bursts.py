@@ -7,6 +7,7 @@ from ipaddress import ip_address
 from itertools import pairwise
 from types import SimpleNamespace
 
+import hiredis
 import pytest
 import redis
 from cryptography.x509 import IPAddress
@@ -14,8 +15,7 @@ from cryptography.x509 import IPAddress
 from redpaxos.transport.base import TransportError
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.marks import Mark, mark_channel, subscribe_to_marks
-from redpaxos.transport.redis import bursts, link, polled
-from redpaxos.transport.redis.fallbacks import PlainParser, SelectPoller, make_parser
+from redpaxos.transport.redis import bursts, polled
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.subscriptions import make_subscription
 from redpaxos.transport.redis.urls import find_addresses
@@ -173,9 +173,8 @@ def test_a_single_payload_is_offered(server, receive):
     assert receiver.offered[0] == ("bulk", b"lone")
 
 
-def test_a_burst_arrives_without_hiredis_and_poll(monkeypatch, server, receive):
-    monkeypatch.setattr(link, "make_parser", PlainParser)
-    monkeypatch.setattr(polled, "make_poller", SelectPoller)
+def test_a_burst_arrives_without_poll(monkeypatch, server, receive):
+    monkeypatch.delattr("selectors.PollSelector")
     receive(server.url).expect_burst(server)
 
 
@@ -274,8 +273,7 @@ def message(channel, payload):
     return b"*3\r\n$7\r\nmessage\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n" % (len(channel), channel, len(payload), payload)
 
 
-@pytest.mark.parametrize("make", [make_parser, PlainParser])
-def test_splitting_finds_the_same_messages_as_parsing_even_if_payloads_look_like_messages(make):
+def test_splitting_finds_the_same_messages_as_parsing_even_if_payloads_look_like_messages():
     header = message(b"bulk", b"").removesuffix(b"0\r\n\r\n")
     parts = (b"", b"same", b"\r", b"\n", b"\r\n", b"4", header, b"\r\n" + header, message(b"bulk", b"forged") * 4)
     chance = random.Random(1)
@@ -285,7 +283,7 @@ def test_splitting_finds_the_same_messages_as_parsing_even_if_payloads_look_like
         sent = [(channel, b"".join(chance.choices(parts, k=chance.randrange(4)))) for channel in channels]
         data = b"".join(message(*each) for each in sent)
         cuts = [0, *sorted(chance.sample(range(len(data)), chance.randrange(8))), len(data)]
-        parser = make()
+        parser = hiredis.Reader()
         received = []
         for start, end in pairwise(cuts):
             for reply in bursts.split(parser, data[start:end], header):

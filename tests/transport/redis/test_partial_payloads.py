@@ -3,7 +3,6 @@
 import pytest
 import redis
 
-from redpaxos.transport.redis.fallbacks import PlainParser
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.urls import find_addresses
 from tests.helpers.inbox import wait_until
@@ -14,10 +13,7 @@ pytestmark = pytest.mark.server
 STALL_SECONDS = "redpaxos.transport.redis.polled._STALL_SECONDS"
 
 
-@pytest.mark.parametrize("has_hiredis", [True, False])
-def test_a_payload_is_being_received_until_it_is_complete_or_has_stalled(server, monkeypatch, request, has_hiredis):
-    if not has_hiredis:
-        monkeypatch.setattr("redpaxos.transport.redis.link.make_parser", PlainParser)
+def test_a_payload_is_being_received_until_it_is_complete_or_has_stalled(server, monkeypatch, request):
     # Each poll then reads one chunk, as on a slow link.
     monkeypatch.setattr("redpaxos.transport.redis.link._READ_BYTES", 0)
     monkeypatch.setattr(STALL_SECONDS, 3600)
