@@ -1,17 +1,16 @@
-"""The whole demo: it completes on both stages, and fails if a check fails."""
+"""The whole demo: it completes, and fails if a check fails."""
 
 import os
 import re
 import signal
 import subprocess
 import sys
-from collections.abc import Sequence
 from itertools import takewhile
 from pathlib import Path
 
 import pytest
 
-from redpaxos.cli.demo import in_process, redis_server
+from redpaxos.cli.demo import redis_server, stage
 from redpaxos.errors import NodeFailedError
 from tests.helpers.cluster import eventually
 from tests.helpers.command_line import DEADLINE_SECONDS, Redpaxos
@@ -36,25 +35,23 @@ def _server_of_the_tests(tmp_path_factory: pytest.TempPathFactory, monkeypatch: 
         monkeypatch.setenv(variable, str(directory), prepend=os.pathsep)
 
 
-@pytest.mark.parametrize("options", [(), ("--in-process",)], ids=["processes", "in one process"])
 @pytest.mark.slow
-def test_the_demo_completes_and_leaves_no_files(options: Sequence[str], tmp_path: Path) -> None:
+def test_the_demo_completes_and_leaves_no_files(tmp_path: Path) -> None:
     """It also ignores modules in the current directory. It starts six processes, and one of them twice."""
     project, temporary = tmp_path / "p", tmp_path / "t"
     for directory in (project, temporary):
         directory.mkdir()
     for name in ("queue", "transport"):
         (project / f"{name}.py").write_text("raise SystemExit('this is the project')")
-    command = [sys.executable, "-P", "-m", "redpaxos", "demo", *options]
+    command = [sys.executable, "-P", "-m", "redpaxos", "demo"]
     environment = os.environ | {"TMPDIR": str(temporary)}
     finished = subprocess.run(
         command, capture_output=True, text=True, cwd=project, env=environment, timeout=240, check=False
     )
     assert finished.returncode == 0, finished.stdout + finished.stderr
-    count = 8 if options else 10
-    assert ("Kill a Redis server" in finished.stdout) == (not options)
-    assert finished.stdout.count(f"{count} entries") == 3
-    assert f"✓ The same {count} values in the same order on every node" in finished.stdout
+    assert "Kill a Redis server" in finished.stdout
+    assert finished.stdout.count("10 entries") == 3
+    assert "✓ The same 10 values in the same order on every node" in finished.stdout
     assert "redpaxos demo --keep" in finished.stdout
     assert "\x1b" not in finished.stdout
     # On a busy machine the nodes correctly warn about the disk.
@@ -62,34 +59,33 @@ def test_the_demo_completes_and_leaves_no_files(options: Sequence[str], tmp_path
     assert list(temporary.iterdir()) == []
 
 
-@pytest.mark.parametrize("options", [(), ("--in-process",)], ids=["processes", "in one process"])
 @pytest.mark.slow
-def test_the_demo_of_actors_shows_what_the_workers_actor_receives(options, tmp_path):
-    command = [sys.executable, "-m", "redpaxos", "demo", "--actors", *options]
+def test_the_demo_of_actors_shows_what_the_workers_actor_receives(tmp_path):
+    command = [sys.executable, "-m", "redpaxos", "demo", "--actors"]
     environment = os.environ | {"TMPDIR": str(tmp_path)}
     finished = subprocess.run(command, capture_output=True, text=True, env=environment, timeout=240, check=False)
     assert finished.returncode == 0, finished.stdout + finished.stderr
     assert re.findall(r"worker +its actor receives revision (\d)", finished.stdout) == list("12345")
-    assert re.findall(r"(\w)\d +(?:kill -9|stopped)", finished.stdout) == ["p", "a"]
+    assert re.findall(r"(\w)\d +kill -9", finished.stdout) == ["p", "a"]
     assert finished.stdout.count("5 entries") == 3
     assert finished.stdout.split()[:3] == ["redpaxos", "demo", "--actors"]
-    assert ("consumer run --handler, process" in finished.stdout) == (not options)
+    assert "consumer run --handler, process" in finished.stdout
     assert "redpaxos actor run --help" in finished.stdout
     assert list(tmp_path.iterdir()) == []
 
 
 @pytest.mark.slow
 def test_an_actor_that_receives_an_entry_twice_fails_the_demo(redpaxos, monkeypatch):
-    printed = in_process.InProcessActorStage.printed
-    monkeypatch.setattr(in_process.InProcessActorStage, "printed", lambda stage, node: 2 * printed(stage, node))
-    result = redpaxos("demo", "--actors", "--in-process")
+    printed = stage.Stage.printed
+    monkeypatch.setattr(stage.Stage, "printed", lambda self, node: 2 * printed(self, node))
+    result = redpaxos("demo", "--actors")
     assert result.exit_code == 1
     assert "which is not the log" in result.stderr
 
 
 @pytest.mark.slow
 def test_the_demo_exits_when_its_pipe_is_closed(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "redpaxos", "demo", "--in-process"]
+    command = [sys.executable, "-m", "redpaxos", "demo"]
     with subprocess.Popen(command, stdout=subprocess.PIPE, env=os.environ | {"TMPDIR": str(tmp_path)}) as process:
         assert process.stdout is not None
         process.stdout.readline()
@@ -137,8 +133,8 @@ def test_a_node_that_does_not_start_ends_the_demo_with_its_reason(
     def refuse(self: object, node: str) -> str:
         raise NodeFailedError(f"{node} has no disk")
 
-    monkeypatch.setattr(in_process.InProcessStage, "start", refuse)
-    result = redpaxos("demo", "--in-process")
+    monkeypatch.setattr(stage.Stage, "start", refuse)
+    result = redpaxos("demo")
     assert result.exit_code == 1
     assert "The demo failed: n1 has no disk" in result.stderr
 
@@ -149,7 +145,7 @@ def test_a_log_that_differs_on_one_node_fails_the_demo(redpaxos: Redpaxos, monke
 
     texts = iter(range(10**6))
     monkeypatch.setattr(story, "chosen_text", lambda group, entry: b"%d" % next(texts))
-    result = redpaxos("demo", "--in-process")
+    result = redpaxos("demo")
     assert result.exit_code == 1
     assert "The demo failed: the nodes' logs differ" in result.stderr
 

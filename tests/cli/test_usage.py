@@ -94,7 +94,7 @@ MUTANTS = [
     (("node", "run", "n1", "--cluster", "c", "--members", "n1", "--data-dir", "/dev/null/x"), "/dev/null/x"),
     (("node", "run", "n1", "--cluster", "c", "--members", "n1", "--data-dir", ""), "--data-dir: must not be empty"),
     (("sim", "run", "--runs", "1", "--resume", "/dev/null/x.json"), "cannot use /dev/null/x.json"),
-    (("demo", "--keep", "--in-process"), "--in-process"),
+    (("demo", "--in-process"), "No such option"),
     (("juggle",), "No such command 'juggle'; see redpaxos --help"),
     (("stat",), "Did you mean 'status'? See redpaxos --help"),
 ]

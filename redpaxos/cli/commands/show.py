@@ -16,9 +16,8 @@ from redpaxos.cli.repeated import CheckedCommand
 
 @click.command(cls=CheckedCommand)
 @click.option("--actors", is_flag=True, help="Run six actors with one role each, instead of three nodes.")
-@click.option("--in-process", is_flag=True, help="Run everything in one process, with fakeredis as the server.")
 @click.option("--keep", is_flag=True, help="Keep the cluster running afterwards, until Ctrl-C, so that you can try it.")
-def demo(actors: bool, in_process: bool, keep: bool) -> int:
+def demo(actors: bool, keep: bool) -> int:
     """Watch three nodes agree, lose their leader and recover.
 
     Starts its own Redis server and three node processes, using a temporary directory that is removed afterwards. Exits
@@ -27,13 +26,9 @@ def demo(actors: bool, in_process: bool, keep: bool) -> int:
     With --actors, it starts six processes with `redpaxos actor run`, runs an ordinary Pykka actor with
     `redpaxos consumer run --handler`, and kills the leader and an acceptor.
     """
-    if in_process and keep:
-        raise click.UsageError(
-            "--keep does not work with --in-process, whose nodes cannot be reached from another terminal"
-        )
     from redpaxos.cli.demo import run
 
-    return run(in_process=in_process, keep=keep, actors=actors)
+    return run(keep=keep, actors=actors)
 
 
 @click.command(cls=CheckedCommand)

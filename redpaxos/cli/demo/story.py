@@ -129,8 +129,6 @@ class Story:
         """Kill one of two servers, and check that more values are chosen."""
         before = self._await_leader(among=NODES)
         how = self._stage.kill_server()
-        if not how:  # The stage has only one server, so this chapter is skipped.
-            return
         began = time.monotonic()
         self._narrator.chapter("Kill a Redis server")
         self._narrator.event("redis", f"{how}; the cluster continues on the other server")
