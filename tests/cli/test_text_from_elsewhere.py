@@ -63,9 +63,7 @@ def test_json_after_a_prefix_added_by_other_tools_is_not_a_string(text: str) -> 
         value(text)
 
 
-@pytest.mark.parametrize(
-    "text", ["it's {fine}", "//server/share", "# Title\n[a link](there)", "a\n{b}", "{}".join("ab")]
-)
+@pytest.mark.parametrize("text", ["it's {fine}", "//server/share", "# A\n[link](there)", "a\n{b}", "{}".join("ab")])
 def test_text_that_has_brackets_later_is_a_string(text: str) -> None:
     assert value(text) == value("-", text.encode()) == text
 

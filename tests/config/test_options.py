@@ -68,7 +68,7 @@ def test_every_size_in_the_file_may_have_a_unit(tmp_path, text, size):
         ('"-1MB"', "such as 500MB"),
         ('"0.5"', "such as 500MB"),
         ('"0MB"', "above 0"),
-        ("64mb", "size with a unit needs"),
+        ("64mb", "at line 2, column 20"),
     ],
 )
 def test_an_invalid_size_is_explained(tmp_path, value, advice):
