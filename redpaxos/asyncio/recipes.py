@@ -2,7 +2,7 @@
 
 from datetime import timedelta
 from functools import partial
-from typing import Any, Never, Self, Unpack
+from typing import Any, Self, Unpack
 
 from redpaxos import client, recipes
 from redpaxos.asyncio.bridge import AsyncIteration, AsyncMethod, AsyncWrapper, run_in_greenlet
@@ -11,7 +11,6 @@ from redpaxos.kv import Condition
 from redpaxos.locks import Claim, LockOptions
 from redpaxos.locks.callers import Block, aenter_held, ends_block
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
-from redpaxos.rpc.keywords import checks_keywords, hides_unknown, unknown_keyword
 
 __all__ = ["Barrier", "Counter", "Ids", "Party", "Queue", "QueueItem", "ReadWriteLock", "Semaphore", "SharedLock"]
 
@@ -117,11 +116,8 @@ class Queue(AsyncWrapper[recipes.Queue]):
         super().__init__(behind)
         self.name = behind.name
 
-    @hides_unknown
-    async def get(self, *, timeout: float | timedelta | None = None, **unknown: Never) -> QueueItem:
+    async def get(self, *, timeout: float | timedelta | None = None) -> QueueItem:
         """Claim the first free item, and return it. Raises EmptyError if none was free within `timeout` seconds."""
-        if unknown:
-            raise unknown_keyword(Queue.get, next(iter(unknown)))
         return await run_in_greenlet(lambda: QueueItem(self._wrapped.get(timeout=timeout)))
 
 
@@ -220,7 +216,6 @@ class Party(AsyncWrapper[recipes.Party]):
 class RecipeFactories(AsyncWrapper[client.Client]):
     """The async client's methods for creating recipes. They take the same arguments as in the synchronous client."""
 
-    @checks_keywords(*LockOptions.__annotations__)
     def semaphore(
         self,
         name: str,
@@ -239,7 +234,6 @@ class RecipeFactories(AsyncWrapper[client.Client]):
         """Return the lock with this name for many readers or one writer."""
         return ReadWriteLock(self._wrapped.read_write_lock(name, holder=holder, ttl=ttl, **options))
 
-    @checks_keywords()
     def queue(self, name: str, *, ttl: float | timedelta = 10.0) -> Queue:
         """Return the queue with this name."""
         return Queue(self._wrapped.queue(name, ttl=ttl))
@@ -252,12 +246,10 @@ class RecipeFactories(AsyncWrapper[client.Client]):
         """Return the id generator with this name."""
         return Ids(self._wrapped.ids(name))
 
-    @checks_keywords()
     def barrier(self, name: str, parties: int, *, ttl: float | timedelta = 10.0) -> Barrier:
         """Return the barrier with this name for `parties` callers."""
         return Barrier(self._wrapped.barrier(name, parties, ttl=ttl))
 
-    @checks_keywords()
     def party(self, name: str, *, holder: str = "", ttl: float | timedelta = 10.0) -> Party:
         """Return the party with this name, without joining it."""
         return Party(self._wrapped.party(name, holder=holder, ttl=ttl))

@@ -14,14 +14,12 @@ from redpaxos.once.job import IfDied, Job, Rules
 from redpaxos.once.keys import Key, key_function
 from redpaxos.once.results import ResultCodec, codec_of
 from redpaxos.rpc.futures import FOREVER_SECONDS
-from redpaxos.rpc.keywords import checks_keywords
 from redpaxos.support.durations import to_seconds
 
 P = ParamSpec("P")
 T = TypeVar("T")
 
 
-@checks_keywords()
 def once(
     cluster: Cluster = None,
     *,

@@ -138,7 +138,6 @@ def test_a_mistaken_argument_says_what_to_write(cluster):
         (lambda: cluster.lock("job", wait=1, blocking_timeout=1), "pass one of them"),
         (lambda: cluster.lock("job", wait=-1), "wait must be a number of seconds"),
         (lambda: cluster.lock("job").acquire(blocking_timeout="1"), "blocking_timeout must be a number of seconds"),
-        (lambda: cluster.lock("job", timeout=1), "write ttl= for"),
         (lambda: cluster.lock("job", on_lost=1), "on_lost must be a function"),
         (lambda: cluster.lead("job", None), "work must be a"),
         (lambda: cluster.kv.put("a", 1), r"found 1: write str\(value\)"),

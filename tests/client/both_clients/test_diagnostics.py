@@ -1,7 +1,5 @@
 """Reprs, timeouts and wrong keywords help a developer to debug, and show no secret."""
 
-import re
-
 import pytest
 
 import redpaxos
@@ -84,27 +82,20 @@ def test_each_timeout_names_the_cluster_and_the_server():
 
 
 @pytest.mark.parametrize(
-    ("call", "advice"),
+    "call",
     [
-        (lambda client: client.lock("a", timeout=5), "holder dies, or wait="),
-        (lambda client: client.semaphore("a", 2, timeout=5), "holder dies, or wait="),
-        (lambda client: client.read_write_lock("a", timeout=5), "holder dies, or wait="),
-        (lambda client: client.semaphore("a", max_leases=2), "write permits="),
-        (lambda client: client.lock("a", sleep=1), "leave it out"),
-        (lambda client: client.lock("a", rentrant=True), "did you mean reentrant=?"),
-        (lambda client: client.lock("a").acquire(ttl=5), "pass ttl= to the client method"),
-        (lambda client: client.lead("a", repr, timeout=5), "write ttl="),
-        (lambda client: client.party("a", identifier="b"), "write holder="),
-        (lambda client: client.barrier("a", 2, timeout=5), "timeout= in the call that waits"),
-        (lambda client: client.queue("a", colour=5), "it takes name, ttl"),
-        (lambda client: client.queue("a").get(block=False), "pass timeout="),
-        (lambda _: once(key="a", expire=5), "write keep="),
+        lambda client: client.lock("a", expire=5),
+        lambda client: client.semaphore("a", 2, expire=5),
+        lambda client: client.read_write_lock("a", expire=5),
+        lambda client: client.lock("a").acquire(expire=5),
+        lambda client: client.lead("a", repr, expire=5),
+        lambda client: client.queue("a").get(expire=5),
+        lambda _: once(key="a", expire=5),
     ],
 )
-def test_a_wrong_keyword_gets_advice(connect, call, advice):
-    with pytest.raises(TypeError, match=re.escape(advice)) as raised:
+def test_an_unknown_keyword_is_named(connect, call):
+    with pytest.raises(TypeError, match="unexpected keyword argument 'expire'"):
         call(connect())
-    assert isinstance(raised.value, redpaxos.RejectedError)
 
 
 @pytest.mark.parametrize("secret", [b"hunter2", (b"hunter2", b"hunter3")])
