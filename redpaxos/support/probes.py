@@ -3,6 +3,7 @@
 import io
 import socket
 import socketserver
+import time
 from collections.abc import Callable
 from contextlib import suppress
 from functools import partial
@@ -52,6 +53,15 @@ class ProbeServer(socketserver.ThreadingTCPServer):
             self.shutdown()
             self._thread.join()
         self.server_close()
+
+    def get_request(self) -> tuple[socket.socket, Any]:
+        """Accept a connection."""
+        try:
+            return super().get_request()
+        except OSError:
+            # Without a free file descriptor the connection stays queued, and the loop would try again immediately.
+            time.sleep(_STOP_SECONDS)
+            raise
 
     def verify_request(self, request: Any, client_address: Any) -> bool:
         """Make room for a new connection."""

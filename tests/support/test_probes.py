@@ -1,11 +1,14 @@
 """The limits of the HTTP port, on the server of nodes and workers and on the gateway's."""
 
 import asyncio
+import errno
 import socket
 import threading
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, suppress
 from http import HTTPStatus
+from itertools import pairwise
 
 import pytest
 
@@ -213,3 +216,19 @@ def test_the_gateway_is_not_live_while_its_event_loop_hangs(server, loop, held, 
 @pytest.mark.parametrize(("server", "status"), [("plain_server", 501), ("gateway_server", 405)], indirect=["server"])
 def test_other_methods_are_refused(server, status):
     assert status_of(send(server, b"POST /live HTTP/1.1\r\n\r\n")) == status
+
+
+@on_both_servers
+def test_a_server_without_file_descriptors_pauses_between_attempts_and_recovers(server, monkeypatch):
+    accept = socket.socket.accept
+    failed_at = []
+
+    def accept_later(listener):
+        if listener is not server.socket or len(failed_at) == 3:
+            return accept(listener)
+        failed_at.append(time.monotonic())
+        raise OSError(errno.EMFILE, "Too many open files")
+
+    monkeypatch.setattr(socket.socket, "accept", accept_later)
+    assert status_of(send(server, LIVE)) == 200
+    assert [later - earlier > 0.05 for earlier, later in pairwise(failed_at)] == [True, True]
