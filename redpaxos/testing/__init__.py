@@ -14,13 +14,8 @@ deadlines      makes those tests fail instead of hanging
 inbox          keeps what a transport delivers, and waits for it
 """
 
-import sys
-
 from redpaxos.testing.cluster import LocalCluster
 from redpaxos.testing.entries import make_entry
 from redpaxos.testing.network import LocalNetwork
-
-if "pytest" in sys.modules:  # So a failed assertion of the contract shows its values.
-    sys.modules["pytest"].register_assert_rewrite("redpaxos.testing.contract")
 
 __all__ = ["LocalCluster", "LocalNetwork", "make_entry"]
