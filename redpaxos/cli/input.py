@@ -15,8 +15,9 @@ import click
 from redpaxos.errors import RejectedError
 from redpaxos.support.text import decode_text, read_all, shortened, shortened_utf8, trimmed
 
-# Text is treated as JSON if it starts like JSON, even after invisible characters or a quote left by cmd.exe.
-_LIKE_JSON = re.compile(r"""[\s\u200b\ufeff']*[{\["]""")
+# Text is treated as JSON if it starts like JSON, even after invisible characters, a quote left by cmd.exe, or lines
+# that begin with // or ```.
+_LIKE_JSON = re.compile(r"""[\s\u200b\ufeff']*(?:(?://|```).*\n\s*){0,100}[{\["]""")
 # The length of the prefix that determines whether input is meant as JSON. Longer input is too large for a string
 # anyway.
 _JUDGED_BYTES = 8 * 1024 * 1024

@@ -56,6 +56,7 @@ def test_an_endless_file_is_refused_while_it_is_read(redpaxos, command):
 
 EMOJI = "😀".encode()  # One of them makes Python keep four bytes for each character.
 LARGE = {
+    "JSON behind a comment": ("propose -", b"// export\n[", b"[],", b"[]]", 2, "looks like JSON"),
     "broken JSON": ("propose -", b"[", b"[],", b"]", 2, "looks like JSON"),
     "JSON": ("propose -", b"[", b"[],", b"[]]", 3, "a value has at most"),
     "a string": ("propose --string -", EMOJI, b"xyz", b"", 3, "a value has at most"),

@@ -63,6 +63,18 @@ def test_json_after_a_prefix_added_by_other_tools_is_not_a_string(text: str) -> 
         value(text)
 
 
+@pytest.mark.parametrize("text", ['// one\r\n// two\r\n{"host": "db-7"}', "```json\n[1, 2]\n```"])
+def test_json_after_a_comment_or_in_a_code_fence_is_not_a_string(text: str) -> None:
+    with pytest.raises(BadParameter, match="looks like JSON, but is not valid"):
+        value("-", text.encode())
+    assert value(text, as_string=True) == text
+
+
+@pytest.mark.parametrize("text", ["#ff0000", "42 # main street", "```sh\nls\n```", "/*/*.py"])
+def test_text_that_only_begins_like_a_comment_is_a_string(text: str) -> None:
+    assert value(text) == text
+
+
 @pytest.mark.parametrize("text", ["it's {fine}", "//server/share", "# A\n[link](there)", "a\n{b}", "{}".join("ab")])
 def test_text_that_has_brackets_later_is_a_string(text: str) -> None:
     assert value(text) == value("-", text.encode()) == text

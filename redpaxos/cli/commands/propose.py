@@ -101,7 +101,7 @@ def propose(
     to read VALUE from standard input, and put -- before a value that starts with a dash.
 
     A chosen value cannot be undone, so likely mistakes are rejected unless you add --string: an empty value, and
-    invalid JSON that starts with {, [ or ".
+    invalid JSON that starts with {, [ or ", even after a // comment or in a code fence.
 
     If --id was already used for a different value or stream, prints that entry, appends nothing and exits with 3. A
     conflict with --if-version or --if-last-revision also exits with 3. Exits with 4 if nothing was appended, and with 5
