@@ -9,6 +9,7 @@ import sys
 from contextlib import closing
 from pathlib import Path
 
+import prometheus_client.values
 import pytest
 
 from redpaxos import connect
@@ -256,6 +257,13 @@ def test_a_handler_that_cannot_start_says_why_and_creates_no_consumer(shop, word
 def test_options_that_do_not_fit_are_a_usage_error(shop, redpaxos, words, problem):
     result = redpaxos("consumer", "run", shop.name, *words.split())
     assert (result.exit_code, problem in said(result)) == (2, True)
+
+
+def test_a_missing_directory_for_the_metrics_is_named(shop, monkeypatch, tmp_path):
+    monkeypatch.setenv("PROMETHEUS_MULTIPROC_DIR", str(tmp_path / "missing"))
+    monkeypatch.setattr("prometheus_client.values.ValueClass", prometheus_client.values.get_value_class())
+    worker = shop.run("cook")
+    assert (worker.await_end(), "cannot use PROMETHEUS_MULTIPROC_DIR" in worker.last_line) == (2, True)
 
 
 def test_a_command_ignores_the_variables_for_handlers(shop, monkeypatch):
