@@ -122,7 +122,7 @@ def _measure(cluster: Cluster, layout: str, megabytes: int, report_progress: Cal
 
 def _is_intact(client: Client, kept_count: int, published_count: int) -> bool:
     published = []
-    for entry in client.log(needs_quorum=True, timeout=_TIMEOUT_SECONDS):
+    for entry in client.log(timeout=_TIMEOUT_SECONDS):
         if entry.stream == "kept":
             kept_count -= entry.value == _VALUES[0]
         elif not entry.stream:

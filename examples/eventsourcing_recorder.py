@@ -38,7 +38,7 @@ class Recorder(StreamRecorder, ProcessRecorder):
     @library_errors()
     def select_notifications(self, start, limit, stop=None, topics=(), *, inclusive_of_start=True):
         first = max(1, (start or 0) + (0 if inclusive_of_start else 1))
-        read = partial(self.cluster.log, first, prefix=self.prefix, needs_quorum=True)
+        read = partial(self.cluster.log, first, prefix=self.prefix)
         entries = [] if topics else list(read(limit=limit))
         if topics or any(entry.is_erased for entry in entries):
             entries = read()  # Skipped entries must not count, because the library takes a short result for the end.
@@ -47,9 +47,9 @@ class Recorder(StreamRecorder, ProcessRecorder):
 
     @library_errors()
     def max_notification_id(self):
-        end = self.cluster.end_revision(needs_quorum=True)
+        end = self.cluster.end_revision()
         for power in range(end.bit_length() + 1):  # Search a tail of the log that doubles each time.
-            entries = self.cluster.log(max(1, end - 2**power), prefix=self.prefix, needs_quorum=True)
+            entries = self.cluster.log(max(1, end - 2**power), prefix=self.prefix)
             if last := max((entry.revision for entry in entries if not entry.is_erased), default=0):
                 return last
         return None

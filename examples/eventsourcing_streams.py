@@ -35,14 +35,14 @@ class StreamRecorder(AggregateRecorder):
         stream = self.cluster.stream(f"{self.prefix}{originator_id}")
         # To take a snapshot, save() reads up to a version after its commit. That read must outlast an outage.
         options = {"limit": limit if desc else None} if lte is None else {"timeout": math.inf}
-        entries = stream.read(backwards=True, needs_quorum=True, **options)
+        entries = stream.read(backwards=True, **options)
         newer = takewhile(lambda entry: gt is None or entry.value["number"] > gt, unless_erased(entries))
         values = (entry.value for entry in newer if lte is None or entry.value["number"] <= lte)
         return [StoredEvent(*to_fields(value)) for value in islice(values if desc else reversed([*values]), limit)]
 
     @library_errors()
     def last_entry(self, stream):
-        return next(self.cluster.stream(stream).read(backwards=True, limit=1, needs_quorum=True), None)
+        return next(self.cluster.stream(stream).read(backwards=True, limit=1), None)
 
     @library_errors()
     def record(self, events, other_values):

@@ -21,8 +21,8 @@ from typing import Self
 
 OTHER_CLUSTER = "one of them has the directory of another cluster of this name, or of an earlier one"
 RESCUE_ADVICE = (
-    "keep every directory, back up the survivors with redpaxos backup FILE, and only then restore a backup into a new "
-    "cluster (docs/backup.md)"
+    "keep every directory, back up the survivors with redpaxos backup --rescue FILE, and only then restore a backup "
+    "into a new cluster (docs/backup.md)"
 )
 """The advice after the loss of a majority. The survivors have writes that no earlier backup has."""
 NEW_CLUSTER_ADVICE = f"if a majority of the members is lost, {RESCUE_ADVICE}"

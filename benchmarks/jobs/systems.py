@@ -55,7 +55,7 @@ def redpaxos_system(directory: Path) -> Iterator[JobSystem]:
     with closing(RedpaxosCluster(directory / "actors", route=direct, client_count=0, layout=ACTORS)) as cluster:
         cluster.open()
         with redis.Redis.from_url(cluster.url) as server, redpaxos.connect(cluster.url, cluster=CLUSTER) as client:
-            first_revision = client.end_revision(needs_quorum=True)
+            first_revision = client.end_revision()
             yield JobSystem(
                 ", ".join(cluster.about().values()),
                 cluster.url,

@@ -18,7 +18,7 @@ import redpaxos.asyncio
 @asynccontextmanager
 async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
     async with redpaxos.asyncio.connect() as cluster:
-        await cluster.end_revision(needs_quorum=True)  # Fails without a cluster, and learns its ID.
+        await cluster.end_revision()  # Fails without a cluster, and learns its ID.
         projection = Projection(os.environ.get("ORDERS_DB", "orders.sqlite3"), cluster.cluster_id)
         consumer = cluster.consumer(os.environ.get("ORDERS_CONSUMER", "orders"))
 
@@ -46,7 +46,7 @@ async def append_event(
     cluster: redpaxos.asyncio.Client = request.state.cluster
     stream = cluster.stream(PREFIX + order)
     event_id = f"{stream.name}/{idempotency_key}"
-    history = [entry async for entry in stream.read(needs_quorum=True)]
+    history = [entry async for entry in stream.read()]
     if any(entry.is_erased or entry.value == ERASED for entry in history):
         raise HTTPException(410, "the order is erased")
     status = history[-1].value["type"] if history else "new"

@@ -68,6 +68,6 @@ def test_an_erased_order_leaves_the_log_and_the_projection(http, redpaxos_nodes)
     wait_for_orders(http, [PAID_ORDER])
     assert [http.delete("/orders/7").status_code for _ in range(2)] == [204, 204]
     wait_for_orders(http, [])
-    history = redpaxos_nodes.connect().stream("order/7").read(needs_quorum=True)
+    history = redpaxos_nodes.connect().stream("order/7").read()
     assert [entry.is_erased for entry in history] == [True, True, False]
     assert post(http, PLACED, "c").status_code == 410

@@ -34,7 +34,7 @@ def import_entries(path: str, import_id: str | None, cluster: Cluster, timeout: 
     with open_input(path, "FILE") as stream, cluster.connect() as client:
         is_file = path != "-" and Path(path).is_file()
         thread = thread_of(client)
-        start_revision = client.end_revision(needs_quorum=True, timeout=timeout)
+        start_revision = client.end_revision(timeout=timeout)
         limits = thread.run(survey, thread.engine.connection)
         limit_bytes = limits.value_bytes or Settings().value_bytes
         try:

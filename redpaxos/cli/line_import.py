@@ -98,7 +98,7 @@ def import_lines(
         is_file = path != "-" and Path(path).is_file()
         contents = _checked_contents(stream) if is_file else None
         with cluster.connect() as client:
-            start_revision = client.end_revision(needs_quorum=True, timeout=timeout)
+            start_revision = client.end_revision(timeout=timeout)
             import_id = import_id or default_id(path, is_file=is_file)
             resume = f"repeat the command with --id {import_id} to resume without duplicates"
             if contents is not None:

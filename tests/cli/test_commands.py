@@ -459,7 +459,7 @@ def test_following_the_log_survives_an_outage_and_misses_nothing(capsys: pytest.
     found = follow_with_retries(read, 5, int)
     assert [next(found) for _ in range(6)] == [5, 6, 7, 8, 9, 10]
     assert asked == [5, 7, 7, 7, 9]
-    assert capsys.readouterr().err == "redpaxos: no answer; trying again until a node answers\n"
+    assert capsys.readouterr().err == "redpaxos: no answer; trying again until the cluster answers\n"
 
 
 def test_json_with_line_breaks_is_printed_on_one_line(cluster: Redpaxos) -> None:

@@ -10,6 +10,7 @@ from click.testing import CliRunner
 
 from redpaxos.cli import cli
 from redpaxos.cli.options import Cluster
+from redpaxos.errors import HistoryLostError
 from redpaxos.testing import LocalCluster
 from tests.helpers.command_line import lines_of
 from tests.helpers.retention import backup_of
@@ -102,6 +103,10 @@ def test_an_import_erases_no_existing_value(client):
 
 
 @pytest.mark.slow
-def test_a_wipe_without_the_history_names_that_option(client):
-    results = [run("wipe"), run("wipe --history")]
-    assert [(each.exit_code, "--history" in each.stderr) for each in results] == [(0, True), (0, False)]
+@pytest.mark.parametrize("command", ["wipe", "wipe --history"])
+def test_a_wipe_drops_the_history_without_an_option(client, command):
+    client.kv.put("key", "former")
+    client.kv.put("key", "present")
+    assert run(command).exit_code == 0
+    with pytest.raises(HistoryLostError):
+        next(client.kv.watch("key", 1))

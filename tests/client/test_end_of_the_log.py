@@ -1,10 +1,11 @@
-"""A log read returns everything chosen before it began, or reports that no quorum could confirm the end."""
+"""A log read returns everything chosen before it began, or fails because no quorum could confirm the end."""
 
 import asyncio
 import itertools
 import math
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
+from datetime import timedelta
 
 import pytest
 from click.testing import CliRunner
@@ -16,10 +17,10 @@ from redpaxos.channels.names import Channels
 from redpaxos.cli import cli
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import NotDoneError
-from redpaxos.paxos.messages.wire import LogPage
+from redpaxos.paxos.messages.log import SlotsPage
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
 from redpaxos.paxos.requests.backups import BackupHandler
-from redpaxos.rpc.log_reader import LoggedCommand
+from redpaxos.rpc.log_reader import LoggedCommand, LogReader
 from redpaxos.testing import LocalCluster
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.cluster import eventually
@@ -106,8 +107,14 @@ def _short_waits(monkeypatch):
 
 
 @pytest.fixture
-def short_wait_for_quorum(monkeypatch):
-    monkeypatch.setattr("redpaxos.rpc.log_reader._QUORUM_SECONDS", 0.02)
+def short_first_page(monkeypatch):
+    """The leader serves the first page, so only a longer read gets to the node that is behind."""
+    selected = LogReader.confirmed_selection
+    monkeypatch.setattr(
+        LogReader,
+        "confirmed_selection",
+        lambda reader, wanted, *more: selected(reader, replace(wanted, limit=1), *more),
+    )
 
 
 def values(entries):
@@ -121,6 +128,9 @@ def commands(slots):
 READS = {
     "log": (lambda client, **options: values(client.log(**options)), VALUES, VALUES[:1]),
     "log from later": (lambda client, **options: values(client.log(3, **options)), VALUES[2:], []),
+    "log with a limit": (lambda client, **options: values(client.log(limit=2, **options)), VALUES[:2], VALUES[:1]),
+    "log since": (lambda client, **options: len(list(client.log(since=timedelta(hours=1), **options))), 3, 1),
+    "entries": (lambda client, **options: len(list(client.entries(None, **options))), 3, 1),
     "slots": (lambda client, **options: commands(client.slots(**options)), [1, 2, 3], [1]),
     "end revision": (lambda client, **options: client.end_revision(**options), 4, 2),
     "end slot": (lambda client, **options: client.end_slot(**options) > 4, True, False),
@@ -130,28 +140,29 @@ every_read = pytest.mark.parametrize(("read", "whole", "part"), READS.values(), 
 
 
 @every_read
-def test_a_new_client_gets_everything_though_its_node_is_cut_off(stage, read, whole, part, caplog):
+@pytest.mark.usefixtures("short_first_page")
+def test_a_new_client_gets_everything_though_its_node_is_cut_off(stage, read, whole, part):
     with stage.connect() as client:
         assert read(client, node=stage.behind) == part
         assert read(client) == whole
-    assert NO_QUORUM not in caplog.text
 
 
 def test_the_client_for_asyncio_gets_everything(stage):
     async def read(client):
-        return [entry.value async for entry in redpaxos.asyncio.Client(client).log(needs_quorum=True)]
+        return [entry.value async for entry in redpaxos.asyncio.Client(client).log()]
 
     with stage.connect() as client:
         assert asyncio.run(read(client)) == VALUES
 
 
+@pytest.mark.usefixtures("short_first_page")
 def test_a_follower_gets_everything_at_its_start(stage):
     with stage.connect() as client:
         assert values(itertools.islice(client.log(follow=True), 3)) == VALUES
 
 
 def test_the_commands_print_everything(stage):
-    shown = stage.run("log", "show", "--require-quorum")
+    shown = stage.run("log", "show")
     assert (shown.exit_code, len(shown.stdout.splitlines()), shown.stderr) == (0, 3, "")
     assert stage.run("decree", "list").stdout == "colour\n"
 
@@ -174,13 +185,13 @@ def test_a_confirmation_does_not_count_for_a_node_that_has_restarted_since(stage
             def decode(self, payload, channel):
                 envelope = codec.decode(payload, channel)
                 group_message = envelope.messages[0]
-                if forged or envelope.source == stage.behind or not isinstance(group_message.message, LogPage):
+                if forged or envelope.source == stage.behind or not isinstance(group_message.message, SlotsPage):
                     return envelope
-                forged.append(replace(group_message, message=replace(group_message.message, end_revision=1)))
+                forged.append(replace(group_message, message=replace(group_message.message, end_slot=1)))
                 return replace(envelope, store_id="another", incarnation=envelope.incarnation + 1, messages=(*forged,))
 
         monkeypatch.setattr(connection, "_codec", Restarting())
-        assert client.end_revision() == 4
+        assert client.end_slot() > 4
         assert forged
 
 
@@ -218,25 +229,59 @@ def test_a_follower_leaves_a_node_that_is_cut_off_later_and_a_trim_is_seen(monke
 
 
 @every_read
-@pytest.mark.usefixtures("short_wait_for_quorum")
-def test_a_sole_survivor_is_read_with_a_warning_even_without_a_time_limit(survivor, read, whole, part, caplog):
+def test_a_sole_survivor_is_read_only_by_name(survivor, read, whole, part):
     with survivor.connect() as client:
         assert read(client, node=survivor.behind) == part
-        assert NO_QUORUM not in caplog.text
-        assert read(client, timeout=math.inf) == part
-    assert caplog.text.count(NO_QUORUM) == 1
+        with pytest.raises(NotDoneError, match=NO_QUORUM):
+            read(client, timeout=0.1)
 
 
-@pytest.mark.usefixtures("short_wait_for_quorum")
-@pytest.mark.parametrize("command", ["show", "slots"])
-@pytest.mark.slow
-def test_a_command_prints_a_sole_survivors_log_and_warns_once(survivor, command):
-    shown = survivor.run("log", command)
+@pytest.mark.parametrize("command", ["show", "show -o json", "show --from 1", "slots"])
+def test_a_command_prints_a_sole_survivors_log_only_by_name(survivor, command):
+    shown = survivor.run("log", *command.split(), "--node", survivor.behind)
     assert (shown.exit_code, "early" in shown.stdout, "late" in shown.stdout) == (0, True, False)
-    assert shown.stderr.count(f"redpaxos: {NO_QUORUM}") == 1
-    strict = survivor.run("log", command, "--require-quorum", "--timeout", "1")
-    assert strict.exit_code == 4
-    assert strict.stderr.startswith(f"redpaxos: {NO_QUORUM} within 1.0 s")
+    for options in ((), ("--require-quorum",), ("--require-quorum", "--node", survivor.behind)):
+        failed = survivor.run("log", *command.split(), *options, "--timeout", "0.1")
+        assert (failed.exit_code, failed.stdout) == (4, "")
+        assert f"{NO_QUORUM} within 0.1 s" in failed.stderr
+
+
+@pytest.mark.slow
+def test_a_sole_survivor_is_backed_up_only_for_a_rescue(survivor, tmp_path):
+    words = "backup", str(tmp_path / "file"), "--timeout", "1"
+    eventually(lambda: "--rescue" in survivor.run(*words).stderr)
+    assert (survivor.run(*words).exit_code, list(tmp_path.iterdir())) == (4, [])
+    assert survivor.run(*words, "--rescue", "--require-quorum").exit_code == 2
+    eventually(lambda: "without a quorum" in survivor.run(*words, "--rescue").stderr)
+    assert "early" in (tmp_path / "file").read_text()
+
+
+FOLLOWERS = {
+    "log": lambda client, **options: client.log(follow=True, **options),
+    "stream": lambda client, **options: client.stream("ann").read(follow=True, **options),
+}
+
+
+@pytest.mark.parametrize("follow", FOLLOWERS.values(), ids=FOLLOWERS)
+@pytest.mark.slow
+def test_followers_outlast_the_loss_of_the_quorum(follow, monkeypatch, caplog):
+    """One has begun before the loss. The other begins during it, and has no timeout."""
+    for name in ("log_reader.QUIET_SECONDS", "selection_reader.QUIET_SECONDS", "log_reader._RECONFIRM_SECONDS"):
+        monkeypatch.setattr(f"redpaxos.rpc.{name}", 0.05)
+    monkeypatch.setattr("redpaxos.rpc.outages.TIMEOUT_SECONDS", 0.5)
+    with ThreadPoolExecutor() as pool, LocalCluster("memory") as nodes, nodes.connect(timeout=60) as client:
+        client.stream("ann").append("before")
+        begun = follow(client)
+        assert next(begun).value == "before"
+        eventually(lambda: client.end_revision(node="n1") == 2)
+        nodes.stop("n2")
+        nodes.stop("n3")
+        waiting = [pool.submit(next, begun), pool.submit(next, follow(client, timeout=math.inf))]
+        eventually(lambda: "is waiting for a quorum" in caplog.text and NO_QUORUM in caplog.text)
+        assert not any(each.done() for each in waiting)
+        nodes.start("n2")
+        client.stream("ann").append("after")
+        assert [each.result(60).value for each in waiting] == ["after", "before"]
 
 
 def test_a_sole_survivor_lists_no_decrees_and_says_that_its_members_are_unconfirmed(survivor):
@@ -273,46 +318,35 @@ VALUE_READS = {
 
 
 @pytest.mark.parametrize("read", VALUE_READS.values(), ids=VALUE_READS)
+@pytest.mark.usefixtures("short_first_page")
 @pytest.mark.slow
 def test_a_read_that_needs_a_quorum_takes_no_page_from_a_node_that_lacks_an_erasure(missed_erasure, read, monkeypatch):
     monkeypatch.setattr("redpaxos.rpc.selection_reader._PAGE_ENTRY_COUNT", 1)
     with missed_erasure.connect() as client:
         assert next(read(client, node=missed_erasure.behind)).json == b'"secret"'
-        texts = [entry.json for entry in read(client, needs_quorum=True, timeout=60)]
+        texts = [entry.json for entry in read(client, timeout=60)]
         assert texts == [b"<erased>", b'"kept"', b"<erased>"]
         with pytest.raises(NotDoneError):
             list(read(client, node=missed_erasure.behind, needs_quorum=True, timeout=0.1))
 
 
-def test_without_a_quorum_a_read_that_needs_one_yields_what_the_node_has_and_then_fails(survivor):
+@pytest.mark.parametrize("read", VALUE_READS.values(), ids=VALUE_READS)
+def test_without_a_quorum_a_read_fails_before_its_first_entry(survivor, read):
+    with survivor.connect() as client, pytest.raises(NotDoneError, match=NO_QUORUM):
+        next(read(client, timeout=0.1))
+
+
+def test_without_a_quorum_the_client_for_asyncio_fails_before_its_first_entry(survivor):
+    async def read(client):
+        for entries in (client.log(timeout=0.1), client.slots(timeout=0.1), client.stream("ann").read(timeout=0.1)):
+            with pytest.raises(NotDoneError, match=NO_QUORUM):
+                await anext(entries)
+        for ask in (client.end_revision, client.first_revision, client.end_slot, client.stream("ann").last_version):
+            with pytest.raises(NotDoneError, match=NO_QUORUM):
+                await ask(timeout=0.1)
+
     with survivor.connect() as client:
-        entries = client.log(needs_quorum=True, timeout=2)
-        assert next(entries).value == VALUES[0]
-        with pytest.raises(NotDoneError, match=NO_QUORUM):
-            next(entries)
-
-
-@pytest.mark.parametrize("start", [1, None])
-def test_without_a_quorum_a_read_with_a_limit_fails_before_its_first_entry(survivor, start):
-    async def read_async():
-        return await anext(redpaxos.asyncio.Client(client).log(start, needs_quorum=True, limit=1, timeout=0.3))
-
-    with survivor.connect() as client:
-        assert next(client.log(start, node=survivor.behind, limit=1)).value == VALUES[0]
-        with pytest.raises(NotDoneError):
-            next(client.log(start, needs_quorum=True, limit=1, timeout=0.3))
-        with pytest.raises(NotDoneError):
-            asyncio.run(read_async())
-
-
-def test_without_a_quorum_it_yields_nothing_from_a_node_that_knows_of_erasures():
-    with LocalCluster("memory") as nodes, nodes.connect(timeout=60) as client:
-        client.erase([client.propose("secret").revision])
-        eventually(lambda: any(entry.is_erased for entry in client.log(node="n1")))
-        nodes.stop("n2")
-        nodes.stop("n3")
-        with pytest.raises(NotDoneError, match=NO_QUORUM):
-            next(client.log(node="n1", needs_quorum=True, timeout=2))
+        asyncio.run(read(redpaxos.asyncio.Client(client)))
 
 
 def test_a_backup_with_a_quorum_has_the_erasure_or_fails_if_its_node_has_lost_it(missed_erasure, monkeypatch):
@@ -325,10 +359,11 @@ def test_a_backup_with_a_quorum_has_the_erasure_or_fails_if_its_node_has_lost_it
             next(source.sparse_entries())
 
 
+@pytest.mark.usefixtures("short_first_page")
 def test_a_reader_leaves_the_nearest_node_if_that_node_keeps_waiting_for_an_erasure(missed_erasure, monkeypatch):
     is_behind = property(lambda barrier: not barrier.erased_end, lambda *_: None)
     monkeypatch.setattr(ErasureBarrier, "is_behind", is_behind, raising=False)
     monkeypatch.setattr("redpaxos.rpc.reads.answers", lambda proposer, _: proposer.node == missed_erasure.behind)
     monkeypatch.setattr("redpaxos.rpc.reads.PAGE_SECONDS", 0.2)
     with missed_erasure.connect() as client:
-        assert next(client.log(timeout=20)).is_erased
+        assert [entry.is_erased for entry in client.log(timeout=20)] == [True, False, True]

@@ -62,8 +62,18 @@ def await_renewals(sent, poll_count, count=1):
     eventually(are_renewed)
 
 
-def test_a_short_stream_is_read_with_one_linearizable_request(client, sent):
-    assert [entry.value for entry in client.stream("other").read()] == [0]
+@pytest.mark.parametrize(
+    "read",
+    [
+        lambda client: len(list(client.stream("other").read())),
+        lambda client: len(list(client.log())),
+        lambda client: len(list(client.log(limit=1))),
+        lambda client: client.end_revision() - 1,
+        lambda client: client.first_revision(),
+    ],
+)
+def test_a_short_read_is_one_linearizable_request(client, sent, read):
+    assert read(client) == 1
     assert sent[0].is_linearizable
 
 
@@ -77,7 +87,7 @@ def test_a_long_read_requests_one_page_early_and_still_reports_a_trim(client, se
     assert [next(entries).revision for _ in range(2)] == [2, 3]
     eventually(lambda: {each.first_revision for each in sent if isinstance(each, ReadLog)} == {2, 3, 4, END_SLOT})
     client.trim(6)
-    eventually(lambda: LogReader(thread_of(client)).first_revision(node="n1", needs_quorum=False, timeout=60) == 6)
+    eventually(lambda: LogReader(thread_of(client)).first_revision(node="n1", timeout=60) == 6)
     with pytest.raises(TrimmedError):
         list(entries)
 
@@ -119,7 +129,7 @@ def test_an_idle_follower_that_needs_a_quorum_notices_its_loss(nodes, client, se
 
 def test_the_position_of_idle_pages_passes_other_streams(client):
     thread = thread_of(client)
-    reader = SelectionReader(thread, LogReader(thread), node="", needs_quorum=False, timeout=60)
+    reader = SelectionReader(thread, LogReader(thread), timeout=60)
     pages = reader.log_pages(1, prefix="a", since=0, limit=None, follow=True, idle_seconds=0.01)
     for _ in range(3):
         revision = client.propose("plain").revision

@@ -2,7 +2,6 @@
 
 import asyncio
 import copy
-import logging
 import pickle
 import sys
 import threading
@@ -169,16 +168,18 @@ def test_a_read_reflects_other_clients_although_its_node_lags(nodes, client):
         assert reader.last_version(node=node, needs_quorum=True) == last
 
 
-def test_without_a_quorum_a_read_warns_or_raises(nodes, client, caplog):
+def test_without_a_quorum_only_a_named_node_is_read(nodes, client):
     ann = client.stream("ann")
     ann.append("a")
-    for node in {"n1", "n2", "n3"} - {nodes.leader()}:
+    leader = nodes.leader()
+    assert ann.last_version(node=leader, needs_quorum=True) == 1
+    for node in {"n1", "n2", "n3"} - {leader}:
         nodes.stop(node)
     with pytest.raises(NotDoneError, match="no quorum"):
-        ann.last_version(needs_quorum=True, timeout=0.2)
-    with caplog.at_level(logging.WARNING, "redpaxos.log"):
-        eventually(lambda: values(ann.read(timeout=0.5)) == ["a"])
-    assert "no quorum could confirm" in caplog.text
+        ann.last_version(timeout=0.2)
+    with pytest.raises(NotDoneError, match="no quorum"):
+        next(ann.read(timeout=0.2))
+    assert values(ann.read(node=leader)) == ["a"]
 
 
 @pytest.mark.parametrize("by_prefix", [False, True])

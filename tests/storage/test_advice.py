@@ -67,6 +67,6 @@ def test_the_advice_never_says_to_remove_a_directory_that_others_rely_on(store: 
 def test_the_advice_to_replace_a_node_says_when_that_cannot_work(message: str) -> None:
     assert (
         "with --waits, and run redpaxos member replace NAME; if a majority of the members is lost, "
-        "keep every directory, back up the survivors with redpaxos backup FILE, and only then "
+        "keep every directory, back up the survivors with redpaxos backup --rescue FILE, and only then "
         "restore a backup into a new cluster" in message
     )

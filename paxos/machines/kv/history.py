@@ -3,7 +3,8 @@
 Watches are indexed by prefix, so the cost of a change depends only on the watches that it affects.
 
 Compaction shortens the history to keep snapshots small (paxos/replica/compaction.py). The replica keeps the compacted
-changes in memory, only for watches. They are not part of its state and are lost on restart.
+changes in memory, only for watches. They are not part of its state and are lost on restart. A wipe removes their
+values. It keeps their keys, so that only a watch that needs one of those changes fails.
 """
 
 from bisect import bisect_left, bisect_right
@@ -43,6 +44,8 @@ class History:
         self._bytes = max_bytes
         # The compacted changes, which end directly before `start`.
         self._compacted: History | None = None
+        # The compacted changes below this revision have lost their values.
+        self._wiped_end = 0
 
     @property
     def revision(self) -> int:
@@ -151,6 +154,12 @@ class History:
         self._drop_beyond(len(self.changes) - count, self.kept_bytes, min_count=0)
         self._compacted = compacted
 
+    def wipe_compacted(self) -> None:
+        """Remove the values of the compacted changes, which watches then report as lost."""
+        if self._compacted is not None:
+            self._compacted.changes = [Change(each.revision, each.key, None) for each in self._compacted.changes]
+            self._wiped_end = self.start
+
     def start_for(self, kept_bytes: int) -> int:
         """Return the earliest revision whose changes, together with all later ones, fit in `kept_bytes`."""
         for change in reversed(self.changes):
@@ -196,9 +205,9 @@ class History:
 
     def _compacted_page(self, question: Changes) -> Changed:
         """Return a page for a query that starts before `start`."""
-        if self._compacted is None:
+        page = None if self._compacted is None else self._compacted.page(question)
+        if page is None or any(change.revision < self._wiped_end for change in page.changes):
             return Changed((), question.first_revision, question.skip, lost=True)
-        page = self._compacted.page(question)
         if page.changes or page.lost:
             return page
         # An empty page would imply that there are no later changes either.

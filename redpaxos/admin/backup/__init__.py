@@ -7,7 +7,7 @@ mounts       creates and syncs files on network shares and mounted object stores
 scratch      a temporary directory for unfinished files, which is cleaned up even after a crash
 state        reads the records of a backup from one replica
 saving       writes a replica's state as a backup, decides which files it may overwrite, and reports omissions
-source       `redpaxos backup`: the state of a running cluster, or of its surviving nodes if there is no quorum
+source       `redpaxos backup`: the state of a running cluster, or with `--rescue` of its surviving nodes
 directories  `redpaxos backup --data-dir`: the state in the data directories of stopped nodes
 stand_ins    placeholders that track the size of the user state machines missing from such a backup
 scheduled    `redpaxos backup --keep`: adds a full or an incremental backup to a directory

@@ -58,7 +58,6 @@ def add_backup(
             client,
             cluster,
             path,
-            needs_quorum=True,
             allow_missing_machines=allow_missing_machines,
             timeout=timeout,
             progress=progress,

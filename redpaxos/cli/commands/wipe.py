@@ -10,14 +10,14 @@ from redpaxos.cli.repeated import CheckedCommand
 
 
 @click.command(cls=CheckedCommand)
-@click.option("--history", is_flag=True, help="Also remove the former values of keys, which a watch needs to resume.")
+@click.option("--history", is_flag=True, hidden=True, expose_value=False)
 @click.option("--skip-absent", is_flag=True, help="Wipe the running nodes, although the others keep the values.")
 @click.option("--forget", multiple=True, metavar="NODE", help="Stop expecting this non-member, whose disk is gone.")
 @client_options(timeout=3600.0)
-def wipe(
-    *, history: bool, skip_absent: bool, forget: tuple[str, ...], cluster: Cluster, timeout: float, as_json: bool
-) -> None:
+def wipe(*, skip_absent: bool, forget: tuple[str, ...], cluster: Cluster, timeout: float, as_json: bool) -> None:
     """Remove erased and trimmed values from the nodes' files.
+
+    Also removes the former values of keys, so a watch that has yet to read an earlier change fails.
 
     One node at a time pauses to rebuild its files, and needs twice their size in free disk space. The command is safe
     to interrupt and to repeat. --timeout limits the whole wipe.
@@ -29,9 +29,5 @@ def wipe(
     a killed one keep the values.
     """
     with cluster.connect() as client:
-        nodes = client.wipe(history=history, skip_absent=skip_absent, forget=forget, progress=say, timeout=timeout)
-    if history:
-        say("a new watch can still get the former values from a node's memory: restart the nodes one at a time")
-    else:
-        say("the former values of keys remain, including the errors of consumers; --history removes them too")
+        nodes = client.wipe(skip_absent=skip_absent, forget=forget, progress=say, timeout=timeout)
     print_result({"wiped": nodes}, f"wiped {', '.join(nodes)}; earlier backups keep the values", as_json=as_json)

@@ -65,10 +65,10 @@ def saved(request, redis_server, tmp_path_factory):
             answers[:-3] = [None] * (len(answers) - 3)
         await_removal(client, 20)
         entries = kept_entries(cluster)
-        assert run(cluster, f"backup {directory / 'online'} --require-quorum --timeout 20")[0] == 0
+        assert run(cluster, f"backup {directory / 'online'} --timeout 20")[0] == 0
         client.kv.get("filler", node="n1", timeout=20)
         cluster.kill("n2", "n3")
-        eventually(lambda: run(cluster, f"backup {directory / 'survivor'} --timeout 2")[0] == 0)
+        eventually(lambda: run(cluster, f"backup {directory / 'survivor'} --rescue --timeout 2")[0] == 0)
         cluster.kill("n1")
         stores = " ".join(f"--data-dir {cluster.data_directory(node)}" for node in cluster.members)
         assert run(cluster, f"backup {directory / 'offline'} {stores}")[0] == 0

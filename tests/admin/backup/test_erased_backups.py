@@ -104,6 +104,6 @@ def test_the_backups_of_survivors_hide_the_value(redis_server, tmp_path):
         back_up_directories([cluster.data_directory("n2")], cluster.name, tmp_path / "offline")
         cluster.start("n1")
         assert [entry.is_erased for entry in client.log(node="n1")] == [True, True, False]
-        take_backup(client, cluster.name, tmp_path / "alone", timeout=5)
+        take_backup(client, cluster.name, tmp_path / "alone", needs_quorum=False, timeout=5)
     for name in ("offline", "alone"):
         assert check_restore(opened(tmp_path / name), wanted) == ERASED_FORMAT

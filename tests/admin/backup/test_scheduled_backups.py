@@ -133,6 +133,7 @@ def test_truncation_or_a_flipped_bit_is_detected_at_every_byte():
         ". --keep 0",
         "file --incremental",
         ". --keep 1 --data-dir .",
+        ". --keep 1 --rescue",
         "file --keep-daily 1",
         ". --keep 1 --keep-daily 0",
     ],

@@ -1,13 +1,16 @@
-"""A wipe may ask the leader to drop the history of the keys."""
+"""A wipe asks the leader to drop the history of the keys."""
 
 import pytest
 
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
-from redpaxos.paxos.messages.local import Erased, Propose
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changes, Put, encode
+from redpaxos.paxos.messages.local import Erased, Propose, Wipe
 from redpaxos.paxos.messages.log import EntriesErased, EraseEntries
 from redpaxos.paxos.requests.erasing import EraseHandler
 from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.paxos.storage.records import Truncated
 from redpaxos.paxos.values import OpenSession, Operations, Upgrade
+from tests.paxos.machines.kv.stores import decoded
 from tests.paxos.requests.retention_node import leading
 
 
@@ -35,3 +38,15 @@ def test_the_erasure_of_another_wipe_confirms_nothing(leader):
     handler = leader.roles.role(EraseHandler)
     assert handler.handle("c", EraseEntries(7, (), 4)).send_local
     assert not handler.handle("p1", Erased(())).send
+
+
+def test_watches_get_the_changes_until_the_rows_are_cleaned(leader):
+    def page():
+        return decoded(leader.replica.executor.key_value.query(encode(Changes("", 1))))
+
+    leader.receive(EraseEntries(7, (), 4), "c")
+    assert len(page().changes) == 3
+    end_slot = leader.replica.next_slot - 1
+    leader.store.write([Truncated(LOG, end_slot)], sync=True)
+    leader.receive(Wipe(1, end_slot))
+    assert (page().lost, page().changes) == (True, ())

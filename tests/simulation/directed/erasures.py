@@ -237,13 +237,11 @@ def stale_reads(run, client):
             yield from entries
 
     run.append(client, 6)
-    # A node that knows of no erasure at all may yield its entries before a read fails (docs/erasing.md).
-    run.erase(client, 1)
     run.sleep(0.3)
     with cut_off(run.network, follower):
         run.erase(client, 6)
         for read in (client.log, client.stream(_STREAM).read):
-            run.check_confirmed(continued_on_follower(read(needs_quorum=True, timeout=3)))
+            run.check_confirmed(continued_on_follower(read(timeout=3)))
             run.check_confirmed(read(needs_quorum=True, node=follower, timeout=1))
 
 
@@ -260,7 +258,7 @@ def erasure_lost_during_a_backup(run, client):
 
     def saved_entries():
         progress = at_stage("saving log entries", cut_power)
-        take_backup(client, CLUSTER, file := io.BytesIO(), needs_quorum=True, progress=progress)
+        take_backup(client, CLUSTER, file := io.BytesIO(), progress=progress)
         yield from BackupFile(file).records(EntryRecord)
 
     run.append(client, 6)

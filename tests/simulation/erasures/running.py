@@ -135,9 +135,7 @@ class ErasureSimulation(Simulation):
         entry = chosen[-1]
         read = client.stream(entry.stream).read if entry.stream else client.log
         with suppress(TrimmedError):
-            # A read of the log that no quorum confirms may yield entries, and fails only at its end.
-            limit = 1 if entry.stream else None
-            first, *_ = read(entry.version or entry.revision, limit=limit, node=node, needs_quorum=True)
+            (first,) = read(entry.version or entry.revision, limit=1, node=node, needs_quorum=True)
             if not first.is_erased:
                 self.invariants.fail(HIDING, f"a confirmed read from {node} has revision {entry.revision}")
 

@@ -67,6 +67,20 @@ def test_a_watch_that_has_read_all_of_its_compacted_changes_gets_the_later_ones(
     assert changes(store, "a", 1, 2).changes == (Change(3, "a", b""),)
 
 
+def test_a_wipe_fails_only_the_watches_that_need_a_compacted_change():
+    store = WatchedStore(history_count=2000)
+    store._history.wipe_compacted()  # noqa: SLF001
+    fill(store, (f"key/{number:04}/" for number in range(0, 2000, 2)))
+    store._history.forget_before(1001)  # noqa: SLF001
+    store._history.wipe_compacted()  # noqa: SLF001
+    assert not any(changes(store, f"key/{number:04}/", 1).lost for number in range(1, 2000, 20))
+    assert changes(store, "key/0002/", 2) == Changed((), 2, lost=True)
+    fill(store, ["key/0002/"])
+    store._history.forget_before(1002)  # noqa: SLF001
+    assert changes(store, "key/0002/", 3).changes == (Change(1001, "key/0002/", b""),)
+    assert changes(store, "key/0002/", 2).lost
+
+
 def test_a_position_within_a_revision_is_lost_if_part_of_that_revision_is_dropped():
     store = WatchedStore(history_count=4)
     store.put("b1", "b2", "b3", "b4", "a1", "a2")
