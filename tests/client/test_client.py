@@ -18,6 +18,7 @@ from redpaxos.decisions import Decision
 from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import CompareAndSet, Condition, Put, Subject, Written
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.messages.log import ReadSelection, SelectedPage
 from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
 from redpaxos.paxos.values import Entry
@@ -248,6 +249,8 @@ def test_the_timeout_for_a_node_that_is_behind_starts_when_it_falls_behind(monke
     def answer(message: WireMessage) -> WireMessage | None:
         if isinstance(message, Read):
             return Answer(message.number, known=True, body=b"")
+        if isinstance(message, ReadSelection):
+            return SelectedPage(message.number, (), 1, ended, 1, is_linearizable=True)
         if not isinstance(message, ReadLog):
             return None
         entries = tuple(

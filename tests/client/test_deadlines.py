@@ -17,7 +17,7 @@ from redpaxos.paxos.messages.decrees import (
     ListDecrees,
     ListedDecree,
 )
-from redpaxos.paxos.messages.log import LogStart, TrimLog
+from redpaxos.paxos.messages.log import LogStart, ReadSelection, SelectedPage, TrimLog
 from redpaxos.paxos.messages.wire import AskReport, LogPage, Outcome, OutcomeKind, Query, ReadLog, Report
 from redpaxos.paxos.values import Entry
 from redpaxos.transport.base import TransportDownError
@@ -53,6 +53,8 @@ class SlowNode:
                 # Without a proposer, a roll call asks again. Its time has been counted.
                 self.seconds.pop(AskReport, None)
                 return Report(json.dumps(REPORT).encode())
+            case ReadSelection():
+                return SelectedPage(message.number, (), 1, 1, 1, is_linearizable=True)
             case ForgetDecrees():
                 return DecreesForgotten(message.number, "acceptor")
         return LogPage(message.number, (), 1)
@@ -94,7 +96,7 @@ def test_a_later_request_gets_only_the_time_that_is_left(node, client, *, call, 
 def test_a_node_that_is_behind_and_then_silent_gets_only_the_time_that_is_left(node, client, monkeypatch):
     def behind(message):
         node.silent_at = ReadLog if message.waits else node.silent_at
-        node.passed_seconds = TIMEOUT - 0.1
+        node.passed_seconds = TIMEOUT - 0.1 if isinstance(message, ReadLog) else node.passed_seconds
         return node(message)
 
     script(monkeypatch, behind)
