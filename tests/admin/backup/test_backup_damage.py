@@ -62,7 +62,7 @@ def test_a_backup_names_the_damaged_revision_and_a_remedy_that_works(server, tmp
             assert [entry.value for entry in client.log(4, node="n1")] == VALUES[3:]
             assert [entry.value for entry in client.log(limit=2, node="n1")] == VALUES[:2]
             with pytest.raises(NotDoneError, match=advice):
-                saved_by(take_backup, client, timeout=3)
+                saved_by(take_backup, client, needs_quorum=not others, timeout=3)
             if others:
                 nodes.start("n2")
                 assert saved_by(take_backup, client, timeout=60) == VALUES
