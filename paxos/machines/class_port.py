@@ -45,12 +45,6 @@ class ClassRunner(Protocol):
     problem: str
     # The method that is running, if any.
     method: str
-    # Changes that calls have made on this node, but that are not stored.
-    warnings: tuple[str, ...]
-
-    def override_warnings(self, skipped_count: int) -> list[str]:
-        """Return a warning for each constant whose stored value overrides the code, after the first `skipped_count`."""
-        ...
 
     def run(self, job: Any) -> tuple[list[bytes], list[bytes]]:
         """Run a job from ClassMachine.job_for(). Return the responses to its reads, and the changes of its calls."""

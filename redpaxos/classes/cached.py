@@ -48,7 +48,10 @@ class CacheUse:
             computed = self._cache.func(copy(self._row))
             if computed == value or describe(computed, kind) == describe(value, kind):
                 return ""
-        return f"the cached_property {kind.__name__}.{self._cache.name} is not stored: make it a field to change it"
+        return (
+            f"the cached_property {kind.__name__}.{self._cache.name} is not stored: make it a field to change it, or "
+            "annotate its name as ClassVar if it is only a cache"
+        )
 
 
 class WatchedProperty(cached_property[Any]):
@@ -83,3 +86,10 @@ class WatchedProperty(cached_property[Any]):
         uses = USES.get()
         if uses is not None and (id(row), self.name) not in uses:
             uses[id(row), self.name] = CacheUse(row, self)
+
+
+def watch_cached_properties(kind: type, exempt: Container[str]) -> None:
+    """Replace the cached properties of a record class, except those with these names."""
+    for name, value in vars(kind).copy().items():
+        if type(value) is cached_property and name not in exempt:
+            setattr(kind, name, WatchedProperty(value, name))

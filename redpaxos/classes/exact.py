@@ -23,9 +23,9 @@ import msgspec
 from msgspec.inspect import type_info
 from msgspec.msgpack import Decoder, decode, encode
 
-from redpaxos.classes.body import class_hints
+from redpaxos.classes.declarations import class_hints
 from redpaxos.classes.plain import class_of, entries_of, items_of, load_plain, types_in
-from redpaxos.classes.records import Unknown, build_record, hook_of, runs_code, underived
+from redpaxos.classes.records import Unknown, build_record, hook_of, runs_code
 from redpaxos.classes.unreadable import Unreadable, stored_bytes
 from redpaxos.classes.values import (
     COLLECTIONS,
@@ -48,7 +48,8 @@ from redpaxos.classes.values import (
 # This byte is never used in MessagePack.
 _TAGGED = b"\xc1"
 _BUILT_IN: dict[str, type] = {kind.__name__: kind for kind in STORABLE}
-# The key, among a record's added attributes, of a non-empty `absent` for build_record(). Release 5 ignores it.
+# A key among a record's added attributes. It is nil if attributes are left to the hook. Older versions also stored a
+# list of the attributes that a method had deleted, which means the same as no key.
 _ABSENT = "__absent__"
 _NIL = encode(None)
 
@@ -396,16 +397,14 @@ def _dump_attributes(record: Any, unknown: Unknown, has_transient: bool) -> tupl
             added[name] = _shared_codec(Any).dump_part(value, unknown, has_transient)
             # This value is newer than one that another version has stored under the same name.
             declared.pop(name, None)
-    if hook_of(kind):
-        absent = None if has_transient and _transient_in(parts_of(record)) else underived(record)
-        if absent != []:
-            added[_ABSENT] = encode(absent)
+    if hook_of(kind) and has_transient and _transient_in(parts_of(record)):
+        added[_ABSENT] = _NIL
     return declared, added
 
 
 def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
     declared, added = content
-    absent = decode(added.pop(_ABSENT)) if _ABSENT in added else []
+    is_complete = added.pop(_ABSENT, None) != _NIL
     stored = {name: (_shared_codec(Any), encoded) for name, encoded in added.items()}
     for name, field in declared_fields(kind).items():
         if field.encode_name in declared:
@@ -415,4 +414,4 @@ def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
         return {name: codec.load(encoded, unknown) for name, (codec, encoded) in stored.items()}
 
     # The remaining stored attributes are not declared by this version.
-    return build_record(kind, load, declared, absent, unknown)
+    return build_record(kind, load, declared, unknown, is_complete=is_complete)

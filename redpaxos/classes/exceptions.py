@@ -13,7 +13,7 @@ from typing import Any
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.classes.body import class_hints
+from redpaxos.classes.declarations import class_hints
 from redpaxos.classes.passing import Passed
 from redpaxos.paxos.machines.raised import Raised
 

@@ -19,13 +19,12 @@ from msgspec import Struct
 from msgspec.inspect import CustomType, Field, type_info
 from msgspec.msgpack import encode
 
-from redpaxos.classes.body import class_hints, field_hints
+from redpaxos.classes.declarations import field_hints, require_unambiguous
 from redpaxos.classes.exact import EXTRA_COLLECTIONS, ValueCodec
 from redpaxos.classes.plain import types_in
 from redpaxos.classes.values import parts_of
 
 _SCALARS = frozenset({int, str, bytes, bool, type(None)})
-_BUILT_IN = _SCALARS | {float, list, dict, set, tuple}
 # A checksum covers values only down to this depth, to stay within Python's recursion limit.
 _DEPTH = 100
 
@@ -97,20 +96,16 @@ def _custom_types(hint: Any) -> set[type]:
 class Fields:
     """The annotated attributes of an object, which make up its entire state.
 
-    The constructor raises TypeError if the object has any other state.
+    The constructor raises AmbiguousClassError if the object may have other state, and TypeError for an invalid field.
     """
 
     def __init__(self, owner: object) -> None:
         self._owner = owner
         kind = type(owner)
-        hints = class_hints(kind)
+        require_unambiguous(owner)
         self._annotations = {
             name: _annotation_of(name, hint, getattr(owner, name, None)) for name, hint in field_hints(kind).items()
         }
-        # Data in the class body is also state, so it needs an annotation like the instance attributes.
-        shared = [name for base in kind.__mro__ for name, value in vars(base).items() if _looks_like_field(name, value)]
-        if unknown := [name for name in (*self._values(), *shared) if name not in hints]:
-            raise TypeError(f"field {unknown[0]!r} needs an annotation in the body of the class")
         if missing := [name for name in self._annotations if not hasattr(owner, name)]:
             raise TypeError(f"field {missing[0]!r} needs a first value")
         for name, annotation in self._annotations.items():
@@ -165,12 +160,6 @@ class Fields:
     def _checksums(self) -> dict[str, int]:
         seen: set[int] = set()
         return {name: zlib.crc32(_shape(value, seen)) for name, value in sorted(self._values().items())}
-
-
-def _looks_like_field(name: str, value: object) -> bool:
-    """Return whether a class attribute is data, as opposed to a constant or an attribute internal to Python."""
-    # `typing.Protocol` gives its subclasses flags whose names begin with `_is_`.
-    return type(value) in _BUILT_IN and not (name.isupper() or name.startswith(("__", "_is_")))
 
 
 def _encoded(value: object, dump: Callable[[object], bytes] = encode) -> bytes | None:

@@ -4,16 +4,14 @@ A record's *hook* is its `__post_init__`. The hook already ran when the record w
 derive attributes that were not stored. That second run never changes a stored value.
 """
 
-import builtins
 from collections.abc import Callable
+from contextlib import suppress
 from functools import cache
-from types import FunctionType
 from typing import Any, get_origin
 
 from msgspec import NODEFAULT, Struct
 from msgspec.structs import force_setattr
 
-from redpaxos.classes.bytecode import assigned_names
 from redpaxos.classes.copy_hooks import add_copy_hooks
 from redpaxos.classes.values import (
     STORABLE,
@@ -22,7 +20,6 @@ from redpaxos.classes.values import (
     is_record,
     is_same,
     own_attributes,
-    undeclared_slots,
 )
 
 
@@ -53,36 +50,40 @@ def runs_code(kind: type) -> bool:
     return has_validator or bool(hook_of(kind)) or hasattr(kind, "__attrs_pre_init__")
 
 
-def underived(record: Any) -> list[str]:
-    """Return the undeclared attributes that the hook may assign, but that this record does not have."""
-    kind = record.__class__
-    assigned = assigned_names(kind, hook_of(kind))
-    if not hasattr(record, "__dict__"):
-        assigned = assigned.intersection(undeclared_slots(kind))
-    return sorted(assigned.difference(own_attributes(record), declared_fields(kind)))
+def why_underived(error: BaseException) -> str:
+    """Return the reason to reject a call that missed an attribute which a hook may derive, or an empty string."""
+    if not isinstance(error, AttributeError):
+        return ""
+    kind: type = type(error.obj)
+    if not is_record(kind) or not hook_of(kind):
+        return ""
+    return (
+        f"a {kind.__name__} lacks the attribute {error.name!r}: if {hook_of(kind)} should derive it for stored "
+        "records, annotate it as a field of that class, or make it a cached_property"
+    )
 
 
 def build_record(
     kind: Any,
     load: Callable[[Unknown], dict[str, object]],
     undeclared: dict[str, bytes],
-    absent: list[str] | None,
     unknown: Unknown,
+    *,
+    is_complete: bool,
 ) -> object:
     """Return a record with the attributes that `load` decodes.
 
-    `absent` is what underived() returned when the record was stored. It is None if the record was stored without its
-    derived attributes.
+    `is_complete` means that the record was stored with all its attributes. The hook then derives only new fields.
     """
     stored = load(unknown)
     record = _with_defaults(kind, stored)
     fields = declared_fields(kind)
     lacking = [name for name in fields if name not in stored]
     unstored = [name for name in lacking if not _is_repeatable(fields[name].default_factory)]
-    if hook_of(kind) and (lacking or absent is None or set(underived(record)).difference(absent)):
+    if hook_of(kind) and (lacking or not is_complete):
         _derive(record, load, unknown)
         # An attribute that a method has deleted stays deleted.
-        for name in set(absent or ()).difference(fields):
+        for name in attributes_of(record).keys() - stored.keys() - fields.keys() if is_complete else ():
             remove_attribute(record, name)
         if derived := {name: value for name, value in attributes_of(record).items() if name not in stored}:
             rebuilt = _with_defaults(kind, load({}))
@@ -140,12 +141,10 @@ def _without_hook(kind: Any) -> Any:
 
 def _derive(record: Any, load: Callable[[Unknown], dict[str, object]], unknown: Unknown) -> None:
     """Run the record's `__post_init__`, then restore each stored attribute that it changed."""
-    try:
+    # A check that passed when the record was created may fail now. That matters only to a call that uses an attribute
+    # which is then missing (why_underived).
+    with suppress(Exception):
         getattr(record, hook_of(record.__class__))()
-    except Exception as error:
-        # A check that passed when the record was created may fail now. That matters only if an attribute is missing.
-        if lacking := underived(record):
-            raise TypeError(f"the attribute {lacking[0]!r} was not stored, and cannot be derived: {error}") from None
     for name, value in load({}).items():
         # A hook may give private attributes to the records in a declared attribute.
         if not is_same(value, getattr(record, name, ...), with_private=name.startswith("_")):
@@ -158,14 +157,4 @@ def _is_repeatable(factory: Any) -> bool:
     if isinstance(factory, type) and is_record(factory):
         fields = declared_fields(factory).values()
         return not hook_of(factory) and all(_is_repeatable(field.default_factory) for field in fields)
-    if type(factory) is FunctionType and not factory.__closure__:
-        # Such as `lambda: Decimal("0")` or `lambda: list(ROLES)`, but not `lambda: date.today()`.
-        code = factory.__code__
-        names = vars(builtins) | factory.__globals__
-        used = [*code.co_consts, *(names.get(name, ...) for name in code.co_names)]
-        return all(_is_repeatable(one) if isinstance(one, type) else _is_data(one) for one in used)
     return factory is NODEFAULT or (isinstance(factory, type) and factory in STORABLE)
-
-
-def _is_data(value: object) -> bool:
-    return type(value) in STORABLE

@@ -6,15 +6,14 @@ class.
 """
 
 from collections.abc import Callable
-from contextlib import ExitStack, suppress
+from contextlib import suppress
 from copy import copy
 from functools import partial
-from typing import cast
 
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.classes.body import BodyChange, BodyWatch, field_hints
+from redpaxos.classes.body import BodyWatch
 from redpaxos.classes.cached import USES, CacheUse
 from redpaxos.classes.changes import (
     CHANGE_BYTES,
@@ -25,14 +24,13 @@ from redpaxos.classes.changes import (
     decode_edits,
     next_version,
 )
-from redpaxos.classes.constants import Constants, describe_override, describe_replacement
 from redpaxos.classes.copies import CopyWatch
+from redpaxos.classes.declarations import field_hints
 from redpaxos.classes.exact import ValueCodec
 from redpaxos.classes.exceptions import details_of
 from redpaxos.classes.live import LiveField, Shared
 from redpaxos.classes.mismatches import hiding_unstored, why_unstored
-from redpaxos.classes.records import Mismatch, set_attribute
-from redpaxos.classes.repeats import tracking_writes
+from redpaxos.classes.records import Mismatch, set_attribute, why_underived
 from redpaxos.classes.replicated import (
     NO_SUCH_METHOD,
     Answer,
@@ -42,7 +40,6 @@ from redpaxos.classes.replicated import (
     result_for_caller,
     result_of_exception,
     why_missing,
-    with_warnings,
 )
 from redpaxos.classes.tracking import FieldWatch, Places
 from redpaxos.classes.unreadable import Unreadable
@@ -52,8 +49,6 @@ from redpaxos.paxos.machines.raised import Raised
 
 # Once the responses reach this size, the remaining reads wait for the next job.
 _ANSWER_BYTES = 512 * 1024
-_NONE = encode(None)
-_INCOMPARABLE = "the attributes of its class cannot be compared"
 _MISMATCH_PREFIX = "this node's version of the class does not fit the stored state: "
 
 
@@ -81,19 +76,14 @@ class Blueprint:
 
     def __init__(self, instance: object) -> None:
         self.codecs = {name: ValueCodec(hint) for name, hint in field_hints(type(instance)).items()}
-        self.constants = Constants(instance)
         self.body = BodyWatch(type(instance))
         self.instance = copy(instance)
         # Why this node could not load the class; empty if it could.
         self.why_missing = why_missing(type(instance))
-        self.first_tables = {edit.field: edit.written for edit in self._all_fields(instance)}
+        self.first_tables = {edit.field: edit.written for edit in self.whole_state(instance)}
 
     def whole_state(self, instance: object) -> list[Edit]:
         """Return edits that write an object's entire state. The object is not modified. May raise FieldError."""
-        constants = {name: self.first_tables[name] for name in self.constants.presumed}
-        return [edit for edit in self._all_fields(instance) if edit.written != constants.get(edit.field)]
-
-    def _all_fields(self, instance: object) -> list[Edit]:
         shared = Shared()
         fields = [LiveField(name, codec, shared) for name, codec in self.codecs.items()]
         for field in fields:
@@ -135,42 +125,22 @@ class _LiveObject:
             raise FieldError("", f"its object cannot be copied ({Raised.of(error)})") from None
         self._watch = FieldWatch(self.instance)
         self._tables = tables
-        self._constants = blueprint.constants
         self.shared = Shared()
         self._copies = CopyWatch(type(self.instance), self.shared.unknown)
         self._fields = {name: LiveField(name, codec, self.shared) for name, codec in blueprint.codecs.items()}
         for name, first in blueprint.first_tables.items():
-            is_stored = tables.get(name) and name not in self._constants.certain
-            table = tables[name] if is_stored else dict(first)
             try:
-                self._fields[name].load(table)
+                self._fields[name].load(tables.get(name) or dict(first))
             except BaseException as error:
                 raise FieldError(name, f"cannot be loaded ({Raised.of(error)})") from None
         self._set_fields()
-        # The constants whose stored values differ from those in the code.
-        stored_constants = sorted(filter(tables.get, self._constants.overridable | self._constants.certain))
-        self.overridden = [name for name in stored_constants if self._is_overridden(name, blueprint)]
-
-    def _is_overridden(self, name: str, blueprint: Blueprint) -> bool:
-        field = self._fields[name]
-        if list(self._tables[name].items()) == list(blueprint.first_tables[name].items()):
-            return False
-        # Equal values may have different encodings, such as a set in another process. Comparing may run user code.
-        with suppress(BaseException):
-            if name in self._constants.certain:  # The object has the code's value, so load the stored one separately.
-                field = LiveField(name, blueprint.codecs[name], Shared())
-                field.load(dict(self._tables[name]))
-            return not is_same(field.value, getattr(blueprint.instance, name))
-        return True
 
     def follow(self, edit: Edit) -> bool:
         """Apply another node's edit to its table and the object. Return False if the object must be rebuilt."""
-        is_ignored = edit.field in self._constants.certain and edit.field in self.overridden
-        field = None if is_ignored else self._fields.get(edit.field)
+        field = self._fields.get(edit.field)
         # If this version of the class lacks the field, only the table needs updating. A field without a table holds its
-        # initial value, on which the edit is not based, so the object is rebuilt. Rebuilding also compares a
-        # constant's new stored value with the code, unless the two are already known to differ.
-        if field is None or edit.field not in self._tables or edit.field in self._constants.certain:
+        # initial value, on which the edit is not based, so the object is rebuilt.
+        if field is None or edit.field not in self._tables:
             edit.apply_to(self._tables.setdefault(edit.field, {}))
             return field is None
         try:
@@ -204,9 +174,6 @@ class _LiveObject:
     def edits(self) -> list[Edit]:
         """Return the last method's changes. The caller must pass them to keep(), or else rebuild the object."""
         edits = _edits(self.instance, list(self._fields.values()), self.shared.places, self._watch.may_have_reached)
-        for edit in edits:
-            if edit.field in self._constants.certain:
-                raise FieldError(edit.field, "is Final, so it cannot be changed")
         self._set_fields()
         return edits
 
@@ -263,10 +230,6 @@ class _LiveObject:
         version has different initial values.
         """
         lacking = [field for field in self._fields.values() if field.name not in self._tables]
-        if not lacking:
-            return edits
-        constants = self._constants.presumed.difference(edit.field for edit in edits)
-        lacking = [field for field in lacking if field.name not in constants]
         return [Edit(field.name, [], dict(field.table), is_replaced=True) for field in lacking] + edits
 
     def keep(self, edits: list[Edit]) -> None:
@@ -308,18 +271,6 @@ class Runner:
         self.problem = blueprint.why_missing
         # The method that is running, if any. Other threads may read this.
         self.method = ""
-        # For each tolerated change to a class attribute, why it is not stored. Other threads may read this.
-        self.warnings: tuple[str, ...] = ()
-        # The constants whose stored values differ from those in the code, in order. Other threads may read this.
-        self.overridden: tuple[str, ...] = ()
-        # The methods known to use a table for memoization, each with the class and name of that table.
-        self._memo_uses: set[tuple[str, tuple[type, str]]] = set()
-
-    def override_warnings(self, skipped_count: int) -> list[str]:
-        """Return a warning for each constant in `overridden`, after the first `skipped_count`."""
-        certain = self._blueprint.constants.certain
-        names = self.overridden[skipped_count:]
-        return [describe_replacement(name) if name in certain else describe_override(name) for name in names]
 
     def run(self, job: RunnerJob) -> tuple[list[bytes], list[bytes]]:
         """Run the job's reads and calls until a size limit is reached. Return the responses and encoded outcomes.
@@ -392,7 +343,6 @@ class Runner:
         if self._live is None and not self._why_unloaded:
             try:
                 self._live = _LiveObject(self._blueprint, self._tables)
-                self.overridden = tuple(dict.fromkeys([*self.overridden, *self._live.overridden]))
             except FieldError as error:
                 self._why_unloaded = f"{_MISMATCH_PREFIX}{error}"
         return self._live
@@ -464,70 +414,30 @@ class Runner:
         live.shared.is_read = False
         cache_uses: dict[tuple[int, str], CacheUse] = {}
         token = USES.set(cache_uses)
-        returned, changes = self._watched_result(live, command, method, call)
+        returned = self._result(live, command, method, call)
         USES.reset(token)
         if isinstance(returned, NoResult):
-            return self._undo(returned, changes)
+            return self._undo(returned)
         # An exception is a result like any other: the changes made before it are kept.
         result = result_of_exception(command, returned) if isinstance(returned, BaseException) else encode(returned)
         try:
-            edits = live.edits_of_call()
-            if changes:
-                lost = _lost_changes(changes, has_stored=bool(edits), returns_none=returned == _NONE)
-                if lost and not self._has_only_memoized(live, command, method, lost):
-                    raise FieldError("", lost[0].reason)
-                result = with_warnings(command, result, [change.reason for change in changes])
-            edits = live.with_first_values(edits)
+            edits = live.with_first_values(live.edits_of_call())
             if cache_uses:
                 live.check_caches(list(cache_uses.values()))
             encoded = encode(edits) if edits else b""
             _check_size(edits, len(encoded), len(result))
         except FieldError as error:
-            return self._undo(NoResult(f"{error}; the call was undone"), changes)
-        if changes:
-            self.warnings = tuple(dict.fromkeys([*self.warnings, *(change.reason for change in changes)]))
+            return self._undo(NoResult(f"{error}; the call was undone"))
         outcome = CallOutcome(self.version, encoded, result)
         if edits:
             live.keep(edits)
             self.version = next_version(self.version, encoded)
         return outcome
 
-    def _has_only_memoized(self, live: _LiveObject, command: bytes, method: Method, lost: list[BodyChange]) -> bool:
-        """Return whether `lost`, the call's changes to class attributes, only filled memo tables.
-
-        The call must have stored nothing and returned None. The check repeats the call. A method may have side effects,
-        so once it has passed the check, it is never repeated for the same tables.
-        """
-        tables = [change.filled_table for change in lost if change.filled_table]
-        if len(tables) < len(lost):
-            return False
-        uses = {(method.name, table) for table in tables}
-        if uses <= self._memo_uses or self._repeats_without_effect(live, command, tables):
-            self._memo_uses |= uses
-            return True
-        return False
-
-    def _repeats_without_effect(self, live: _LiveObject, command: bytes, tables: list[tuple[type, str]]) -> bool:
-        """Call a method again, and return whether it writes nothing and returns None."""
-        # The method may have changed its arguments, so they are decoded again.
-        bound = _bound(live.instance, command, self._tables)
-        with suppress(BaseException), ExitStack() as stack:
-            tracked_tables = [stack.enter_context(tracking_writes(*table)) for table in tables]
-            returned, changes = self._watched_result(live, command, *cast("tuple[Method, Callable[[], object]]", bound))
-            for change in changes:
-                change.undo()
-            is_written = bool(changes) or any(table.is_written for table in tracked_tables)
-            return returned == _NONE and not is_written and not live.edits()
-        return False
-
-    def _undo(self, reason: NoResult, changes: list[BodyChange]) -> CallOutcome:
+    def _undo(self, reason: NoResult) -> CallOutcome:
         """Undo a call, and return its rejection."""
         # Dropping the object undoes the changes to its fields, since the tables are unchanged.
         self._live = None
-        for change in changes:
-            # A user-defined container or class may raise.
-            with suppress(BaseException):
-                change.undo()
         return self._rejection(reason)
 
     def _rejection(self, reason: NoResult) -> CallOutcome:
@@ -537,23 +447,19 @@ class Runner:
         """
         return CallOutcome(self.version, b"", encode(reason))
 
-    def _watched_result(
-        self, live: _LiveObject, command: bytes, method: Method, call: Callable[[], object]
-    ) -> tuple[Answer | BaseException, list[BodyChange]]:
-        """Like _result(), but also return the method's changes to class attributes."""
-        try:
-            body = self._blueprint.body
-            comparisons = body.before(method.name, self.warnings)
-            sizes = body.sizes()
-            returned = self._result(live, command, method, call)
-            changes = body.added(sizes)
-            if comparisons:
-                changes += filter(None, [compare() for compare in comparisons])
-        except BaseException as error:
-            return NoResult(f"{_INCOMPARABLE} ({Raised.of(error)}); the call was undone"), []
-        return returned, changes
-
     def _result(
+        self, live: _LiveObject, body: bytes, method: Method, call: Callable[[], object]
+    ) -> Answer | BaseException:
+        """Like _unwatched_result(), but undo and reject a change to a class attribute."""
+        try:
+            classes = self._blueprint.body.before()
+            returned = self._unwatched_result(live, body, method, call)
+            reasons = [reason for one in classes for reason in one.undo_changes()]
+        except BaseException as error:
+            reasons = [f"the attributes of its class cannot be compared ({Raised.of(error)})"]
+        return NoResult(f"{reasons[0]}; the call was undone") if reasons else returned
+
+    def _unwatched_result(
         self, live: _LiveObject, body: bytes, method: Method, call: Callable[[], object]
     ) -> Answer | BaseException:
         """Return a method's encoded result, the reason why it cannot be sent, or the exception that it raised."""
@@ -570,6 +476,8 @@ class Runner:
             # A function such as `str.join` rejects a placeholder by its type, without using it.
             if type(error) is TypeError and Unreadable.__name__ in Raised.of(error).text:
                 uses.append(live.problem or "the method has used an item that cannot be loaded")
+            elif reason := why_underived(error):
+                returned = NoResult(f"{reason}; the call was undone")
         finally:
             self.method = ""
         return NoResult(_MISMATCH_PREFIX + uses[0]) if uses else returned
@@ -597,14 +505,6 @@ def _bound(instance: object, body: bytes, tables: Tables) -> tuple[Method, Calla
     except BaseException as error:
         # Decoding an argument may run the user's code.
         return NoResult(f"its arguments cannot be decoded ({Raised.of(error)})")
-
-
-def _lost_changes(changes: list[BodyChange], *, has_stored: bool, returns_none: bool) -> list[BodyChange]:
-    """Return the changes to class attributes whose data would be lost. Raises FieldError if they are unknown."""
-    try:
-        return [change for change in changes if change.is_lost(has_stored=has_stored, returns_none=returns_none)]
-    except BaseException as error:
-        raise FieldError("", f"{_INCOMPARABLE} ({Raised.of(error)})") from None
 
 
 def _check_size(edits: list[Edit], edit_bytes: int, result_bytes: int) -> None:

@@ -80,7 +80,7 @@ class StoredClass(ClassMachine):
     """The state of one replicated class in one replica."""
 
     def __init__(self, instance: object) -> None:
-        """Raises TypeError if the object's class cannot be replicated."""
+        """Raises TypeError or AmbiguousClassError if the object's class cannot be replicated."""
         # Executes the calls in the log; None once the first change has been applied.
         self._old: ReplicatedClass | None = ReplicatedClass(instance)
         self.has_old_state = False

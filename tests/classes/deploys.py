@@ -1,6 +1,5 @@
 """Runs versions of a replicated class from their source, on one stored state."""
 
-import linecache
 import sys
 from textwrap import dedent, indent
 from types import ModuleType
@@ -37,14 +36,12 @@ MODULES = ("deployed_shop", "renamed_shop")
 class Deploy(Host):
     """A version of a class with this body, which inherits the state of the version given as `after`."""
 
-    def __init__(self, body, types="", after=None, module=MODULES[0], has_source=True):
+    def __init__(self, body, types="", after=None, module=MODULES[0]):
         for name in MODULES:
             sys.modules.pop(name, None)
         sys.modules[module] = ModuleType(module)
         source = SOURCE.format(types=dedent(types), body=indent(dedent(body), "    "))
-        file = f"/{module}.py"
-        linecache.cache[file] = (len(source), None, source.splitlines(keepends=True) if has_source else [], file)
-        exec(compile(source, file, "exec"), vars(sys.modules[module]))
+        exec(source, vars(sys.modules[module]))
         super().__init__(sys.modules[module].Shop, after and after.machine)
 
     def do(self, *steps):

@@ -35,15 +35,26 @@ def test_a_row_of_release_5_gets_its_derived_attributes_and_keeps_its_stored_one
     assert host.show("vars(self.row)") == "{'size': 4, 'twice': 8, '_left': 1}"
 
 
-def test_a_row_whose_attribute_cannot_be_derived_is_unreadable():
+def test_a_call_that_uses_an_attribute_which_cannot_be_derived_is_rejected():
     host = Deploy(ONE, row(hook="self.share = 1 / self.size")).store_plain("row", {"size": 0})
-    assert "'share' was not stored" in host.rejection("self.row.size")
+    assert "lacks the attribute 'share'" in host.rejection("self.row.size = 1; self.row.share")
+    assert host.show("self.row.size") == "0"
 
 
-def test_a_later_hook_derives_only_what_is_new():
-    old = Deploy(ONE, row(hook="self._left = 9")).do("self.row = Row(1)", "self.row._left = 2")
-    new = Deploy(ONE, row(hook="self._left = 9; self.twice = 2 * self.size"), old)
-    assert new.show("self.row._left, self.row.twice") == "(2, 2)"
+@pytest.mark.parametrize("declaration", ["twice: int = field(init=False)", "twice: int = 0"])
+def test_a_later_hook_derives_a_new_attribute_once_it_is_annotated(declaration):
+    old = Deploy(ONE, row(hook="self._left = 9; self._gone = 1"))
+    old.do("self.row = Row(1)", "self.row._left = 2; del self.row._gone")
+    hook = "self._left = 9; self._gone = 1; self.twice = 2 * self.size"
+    unannotated = Deploy(ONE, row(hook=hook), old)
+    assert "annotate it as a field" in unannotated.rejection("self.row.size = 5; self.row.twice")
+    assert "'twice'" in unannotated.read("show", "self.row.twice").reason
+    new = Deploy(ONE, row(declaration, hook), old)
+    assert new.show("self.row._left, self.row.twice, hasattr(self.row, '_gone')") == "(2, 2, False)"
+
+
+def test_a_missing_attribute_of_a_row_without_a_hook_is_an_ordinary_exception():
+    assert Deploy(ONE, row()).call("do", "Row(1).twice").type_name == "AttributeError"
 
 
 SHAPES = """
@@ -124,7 +135,8 @@ def test_a_typed_dict_keeps_a_newer_key_with_its_type():
     [
         row("token: UUID = field(default_factory=uuid4)"),
         row("token: date = field(default_factory=lambda: date.today())"),
-        row(hook="self.token = uuid4()"),
+        row("token: list = field(default_factory=lambda: ['a'])"),
+        row("token: UUID = field(init=False)", hook="self.token = uuid4()"),
     ],
 )
 def test_a_random_default_is_stored_before_a_caller_sees_it(place, newer):
@@ -135,22 +147,10 @@ def test_a_random_default_is_stored_before_a_caller_sees_it(place, newer):
     assert new.restarted().read("show", f"[{place}.token] == RUNS") == "True"
 
 
-@pytest.mark.parametrize(("factory", "shown"), [("lambda: list('a')", "['a']"), ("Empty", "Empty()")])
+@pytest.mark.parametrize(("factory", "shown"), [("list", "[]"), ("Empty", "Empty()")])
 def test_a_constant_default_can_be_read_immediately(factory, shown):
     newer = "@dataclass\nclass Empty: ...\n" + row(f"more: Any = field(default_factory={factory})")
     assert Deploy(ONE, newer, Deploy(ONE, row()).do("self.row = Row(1)")).show("self.row.more") == shown
-
-
-@pytest.mark.parametrize("constant", ["MAX: Final[int] = 1", "MAX: Final = 1", "MAX: int = 1", "MAX: list[int] = [1]"])
-def test_a_constant_follows_the_code(constant):
-    first = Deploy(f"{constant}; total: int = 0").do("self.total = 5")
-    assert "2" in Deploy(constant.replace("1", "2"), after=first).show("self.MAX")
-
-
-def test_a_final_constant_ignores_a_stored_value_but_a_final_collection_is_state():
-    host = Deploy("limit: Final[int] = 1; seen: Final[list[int]] = []").do("self.seen.append(1)")
-    assert host.store_plain("limit", 9).show("self.limit, self.seen") == "(1, [1])"
-    assert "'limit' is Final" in host.rejection("self.limit = 2")
 
 
 def test_a_list_or_dict_may_become_another_collection_of_the_standard_library():

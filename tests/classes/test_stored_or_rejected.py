@@ -24,54 +24,6 @@ def row_with(hook):
         """
 
 
-@pytest.mark.parametrize(
-    ("value", "step"),
-    [
-        ("defaultdict(list, a=[1])", "self.bare['a'].append(2)"),
-        ("Counter('a')", "self.bare.update('a')"),
-        ("deque([{1}])", "self.bare[0].add(2)"),
-        ("SimpleNamespace(total=0)", "self.bare.total += 1"),
-        ("date.min", "Shop.bare = date.max"),
-    ],
-)
-def test_a_change_to_an_unannotated_object_is_rejected_and_undone(value, step):
-    host = Deploy(f"bare = {value}").do("self.bare")
-    before = host.show("self.bare")
-    assert "field 'bare' needs an annotation" in host.rejection(step)
-    assert host.show("self.bare") == before
-
-
-@pytest.mark.parametrize("value", ["itertools.count()", "iter(range(9))"])
-def test_an_unannotated_iterator_cannot_be_advanced(value):
-    assert "'_ids'" in Deploy(f"_ids = {value}").rejection("next(self._ids)")
-
-
-def test_an_upper_case_attribute_is_watched_in_the_helpers_of_a_method():
-    body = """
-        COUNT = 0
-        def add(self) -> int: return self._next
-        @property
-        def _next(self): return [self._bump() for _ in "a"][0]
-        @classmethod
-        def _bump(cls):
-            cls.COUNT += 1
-            return cls.COUNT
-        """
-    assert "'COUNT'" in Deploy(body).call("add").reason
-
-
-def test_a_class_whose_attribute_has_vanished_rejects_the_call():
-    host = Deploy("bare = deque()")
-    del host.kind.bare
-    assert "cannot be compared" in host.rejection("pass")
-
-
-def test_loggers_constants_and_caches_stay_allowed():
-    body = "log = logging.getLogger('shop'); word = re.compile('a'); _cache = OrderedDict(); seen: ClassVar[list] = []"
-    host = Deploy(body).do("self.log.debug('a'); self._cache[1] = self.word.match('a'); self.seen.append(1)")
-    assert host.show("self.seen") == "[1]"
-
-
 def test_private_attributes_are_stored():
     host = Deploy(ROWS, row_with("self._left = 9; self._past = defaultdict(list); self._gone = 1"))
     host.do("self.rows[1] = Row()", "self.rows[1]._left -= 1", "self.rows[1]._past[1].append(2)")
@@ -176,7 +128,3 @@ def test_a_dict_whose_factory_would_not_round_trip_is_rejected():
 
 def test_an_unfrozen_attrs_class_is_mutable_even_if_it_is_hashable():
     assert is_mutable(type("Row", (), {"__attrs_attrs__": (), "__hash__": lambda _: 1}))
-
-
-def test_a_buffer_that_the_method_does_not_mention_is_not_state():
-    assert Deploy("out = io.StringIO()", "import io").do("self.out.write('a')").show("self.out.tell()") == "1"

@@ -1,16 +1,15 @@
 """A replicated class runs on the leader alone, where its faults harm only its own callers."""
 
 import io
-from collections import defaultdict
 from concurrent.futures import ThreadPoolExecutor
 from random import SystemRandom
+from typing import Annotated
 
 import pytest
 
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
-from redpaxos.admin.health import Health
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.machine import read
 from redpaxos.testing import LocalCluster
@@ -157,59 +156,37 @@ def test_a_read_that_times_out_behind_a_method_names_the_method(cluster):
 
 
 class Billing:
-    FEES = defaultdict(lambda: 5)  # noqa: RUF012
+    FEE = 5
     owed: int = 0
 
-    def charge(self, plan: str) -> int:
-        self.owed += self.FEES[plan]
+    def charge(self, fee: int) -> int:
+        Billing.FEE = fee
+        self.owed += fee
         return self.owed
 
 
-def test_a_change_that_is_not_stored_is_reported_to_the_caller_and_in_the_status(caplog):
-    Billing.FEES.clear()
+def test_a_call_whose_change_would_not_be_stored_is_rejected():
     with LocalCluster("memory", machines={"billing": Billing}) as cluster:
-        client = cluster.connect(timeout=DEADLINE_SECONDS)
-        billing = client.machine("billing").proxy(Billing)
-        with pytest.warns(RuntimeWarning, match="'FEES'") as caught:
-            assert billing.charge("basic") == 5
-        assert caught[0].filename == __file__
-        # These tests turn warnings into errors, which must not hide that the call was committed.
-        assert billing.charge("gold") == 10
-        assert "Billing.charge() made a change" in caplog.text
-
-        def is_named():
-            warnings = Health(client.status()).early_warnings()
-            return any(one.kind == "class_change_unstored" and "'FEES'" in one.text for one in warnings)
-
-        eventually(is_named)
+        billing = cluster.connect(timeout=DEADLINE_SECONDS).machine("billing").proxy(Billing)
+        with pytest.raises(RejectedError, match=r"Billing\.FEE is not stored"):
+            billing.charge(7)
+        assert billing.charge(5) == 5
 
 
 @pytest.mark.slow
-def test_a_stored_value_that_overrides_a_constant_is_logged_once(caplog):
+def test_a_stored_salt_survives_a_failover():
     def make():
         # Each node draws its own salt, as separate processes do.
         class Passwords:
-            SALT: str = f"secret {SystemRandom().random()}"
+            SALT: Annotated[str, "stored"] = f"secret {SystemRandom().random()}"
 
             def salt(self) -> str:
                 return self.SALT
 
         return Passwords()
 
-    def lines():
-        return [one.getMessage() for one in caplog.records if getattr(one, "event", "") == "class_constant_stored"]
-
     with LocalCluster("memory", machines={"passwords": make}) as cluster:
-        client = cluster.connect(timeout=DEADLINE_SECONDS)
-        passwords = client.machine("passwords").proxy(type(make()))
+        passwords = cluster.connect(timeout=DEADLINE_SECONDS).machine("passwords").proxy(type(make()))
         salt = passwords.salt()
-        assert lines() == []
         cluster.stop(cluster.leader())
-        assert [passwords.salt(), passwords.salt()] == [salt, salt]
-        eventually(lines)
-    # Each of the two other nodes may have loaded the state.
-    assert len(lines()) == len(set(lines()))
-    line = lines()[0]
-    assert "'passwords'" in line
-    assert "'SALT'" in line
-    assert "secret" not in line
+        assert passwords.salt() == salt

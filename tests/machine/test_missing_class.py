@@ -1,6 +1,7 @@
 """A node starts without a replicated class only if its stores already have the state of that class."""
 
 import io
+from collections import deque
 
 import pytest
 
@@ -79,3 +80,20 @@ def test_a_node_fails_immediately_without_a_machine_on_bytes_or_one_that_it_has_
         serve({"bytes": Raises})
     with pytest.raises(AddressError, match="no settings"):
         serve({"bytes": KeyValue, "lottery": Raises})
+
+
+class Ambiguous(Lottery):
+    paid = deque()  # noqa: RUF012
+
+
+@pytest.mark.slow
+def test_an_ambiguous_class_stops_even_a_node_that_has_its_state_and_no_file_changes(serve, tmp_path):
+    def files():
+        return {path: path.read_bytes() for path in (tmp_path / "n1").rglob("*") if path.is_file()}
+
+    with serve({"lottery": Lottery}) as node, node.connect() as client:
+        client.machine("lottery").proxy(Lottery, timeout=DEADLINE_SECONDS).draw(1)
+    before = files()
+    with pytest.raises(AddressError, match=r"Ambiguous\.paid needs an annotation"):
+        serve({"lottery": Ambiguous})
+    assert files() == before

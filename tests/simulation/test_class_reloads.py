@@ -2,7 +2,7 @@
 
 import logging
 import threading
-from collections import Counter, OrderedDict, deque
+from collections import OrderedDict, deque
 from dataclasses import dataclass
 from functools import cached_property
 from types import SimpleNamespace
@@ -38,7 +38,7 @@ USED_METERS = []
 
 class Meters:
     log = logging.getLogger("meters")
-    bare = Counter()  # noqa: RUF012 (the missing annotation is the bug under test)
+    BARE = 0
     rows: dict[str, Meter]
 
     def __init__(self) -> None:
@@ -55,7 +55,7 @@ class Meters:
         dict.get(self.rows, "gas").advance()
 
     def tick_bare(self) -> None:
-        self.bare["gas"] += 1
+        Meters.BARE += 1
 
     @read
     def reading(self) -> int:
@@ -81,7 +81,7 @@ def test_a_lost_change_is_reported_with_its_path():
 def test_a_change_that_cannot_be_stored_is_reported():
     violation = violation_of(lambda meters: meters.tick_bare())
     assert "a call was rejected" in violation.text
-    assert "'bare'" in violation.text
+    assert "Meters.BARE" in violation.text
 
 
 @dataclass(slots=True)

@@ -5,9 +5,6 @@ This checker compares the whole object. A change that the runner has missed woul
 at the next failover.
 """
 
-import logging
-import warnings
-
 from msgspec.msgpack import decode
 
 from redpaxos.classes.changes import decode_outcome
@@ -17,8 +14,6 @@ from redpaxos.paxos.messages.local import JobDone
 from redpaxos.simulation.checkers.facts import Fail, Group
 from redpaxos.simulation.checkers.objects import first_difference
 
-_log = logging.getLogger(__name__)
-
 
 class RunnerChecker:
     """Compares each runner's object with its stored state, and records the runners' query results."""
@@ -26,17 +21,12 @@ class RunnerChecker:
     def __init__(self, log: Group, fail: Fail) -> None:
         self._log = log
         self._fail = fail
-        self._warned: set[str] = set()
 
     def job_done(self, node: str, runner: Runner, job: RunnerJob, done: JobDone) -> None:
         """Check a runner that has just finished this job."""
         # A runner may process only the first reads of a job. The results are kept to check the client histories.
         for query, answer in zip(job.reads, done.answers, strict=False):
             self._log.runner_answers.setdefault((done.machine, job.version, query), set()).add(answer)
-        for reason in runner.warnings:
-            if reason not in self._warned:
-                self._warned.add(reason)
-                _warn(f"a call of {done.machine!r} made a change that a restart or failover loses: {reason}")
         if field := runner.field_that_differs():
             self._fail(
                 "whole change",
@@ -56,14 +46,6 @@ class RunnerChecker:
     def _compare(self, former: object, reloaded: object) -> None:
         if difference := first_difference(former, reloaded):
             self._fail("whole change", f"a restart would change {difference}")
-
-
-def _warn(text: str) -> None:
-    try:
-        warnings.warn(text, RuntimeWarning, stacklevel=1)
-    except RuntimeWarning:
-        # The test turns warnings into errors, but the change may be harmless, so it must not end the run.
-        _log.warning("%s", text)
 
 
 def _why_not_stored(outcome: bytes) -> str:

@@ -260,18 +260,3 @@ def test_a_node_without_the_class_applies_its_changes_and_rejects_its_calls():
         one.execute(rejection)
     assert node.executor.machines["sum"].digest() == whole.executor.machines["sum"].digest()
     assert node.executor.initial_digests == whole.executor.initial_digests
-
-
-def test_a_change_to_a_class_level_table_is_a_warning_and_not_a_problem():
-    class Doubled(Sum):
-        DOUBLES = {}  # noqa: RUF012
-
-        def add(self, amount: int) -> int:
-            return self.DOUBLES.setdefault(amount, 2 * amount)
-
-    node = Node(Doubled).lead()
-    assert node.classes.warnings() == {}
-    node.call(add(1, 1))
-    node.run()
-    assert "'DOUBLES'" in node.classes.warnings()["sum"]
-    assert node.classes.early_warnings() == {}

@@ -4,7 +4,6 @@ The plain object uses the new version, which is a superset of the old one, and i
 calls that were rejected. Results are compared as text, so the check shares no code with the product.
 """
 
-import linecache
 import re
 import sys
 from collections import Counter, deque
@@ -80,8 +79,6 @@ def _imported(design, is_new):
     module = sys.modules[_MODULE] = ModuleType(_MODULE)
     module.hidden = "" if is_new else "extra"
     module.describe = lambda value: describe(value, module.hidden)
-    source = source_of(design, is_new=is_new)
-    linecache.cache[_MODULE] = (len(source), None, source.splitlines(keepends=True), _MODULE)
     exec(_code(design, is_new), vars(module))
     return module
 
@@ -182,7 +179,7 @@ class Comparison:
         """Return whether the manual gives a reason to reject this call."""
         design = self._design
         if name == "change_other":
-            return design.declaration in ("bare", "bare private", "upper case", "Final") and "other" in reason.lower()
+            return design.is_unannotated and "other" in reason.lower()
         if name == "change_undeclared" and design.kind == "NamedTuple" and "come back as another" in reason:
             # A subclass of a NamedTuple can take attributes, but only its items can be stored.
             return True

@@ -115,9 +115,16 @@ DECLARATIONS = {
     "bare": ("other", "other = {initial}"),
     "bare private": ("_other", "_other = {initial}"),
     "upper case": ("OTHER", "OTHER = {initial}"),
-    "Final": ("other", "other: Final[{annotation}] = {initial}"),
+    "Final": ("other", "other: Final[Annotated[{annotation}, 'stored']] = {initial}"),
 }
-# A node refuses a class with a bare number, list, dict or set when it starts.
+# A node refuses a mutable value without an annotation. These declarations then get the annotation that stores it.
+_ANNOTATED = {
+    "bare": DECLARATIONS["annotated"],
+    "bare private": DECLARATIONS["private"],
+    "upper case": ("OTHER", "OTHER: Annotated[{annotation}, 'stored'] = {initial}"),
+}
+_IMMUTABLE_VALUES = ("large int", "float", "Decimal", "datetime", "Any")
+# The values that release 5 accepted without an annotation. Its stored sample depends on the designs that are drawn.
 _BARE_VALUES = ("Decimal", "bytearray", "deque", "deque limit", "Counter", "OrderedDict", "defaultdict")
 
 # What the new version adds or changes, and the body of its new method.
@@ -148,6 +155,11 @@ class Design(NamedTuple):
         return self.kind not in ("NamedTuple", "TypedDict")
 
     @property
+    def is_unannotated(self):
+        """Whether the second field is really a constant, so that a call may not change it."""
+        return self.declaration in _ANNOTATED and self.value in _IMMUTABLE_VALUES
+
+    @property
     def is_valid(self):
         """Whether Python can express this design, and a node starts with it."""
         if self.declaration.startswith("bare") and self.value not in _BARE_VALUES:
@@ -175,7 +187,7 @@ from dataclasses import dataclass
 from datetime import datetime, timedelta, timezone
 from decimal import Decimal
 from enum import Enum
-from typing import Any, Final, NamedTuple, NotRequired, TypedDict
+from typing import Annotated, Any, ClassVar, Final, NamedTuple, NotRequired, TypedDict
 import msgspec
 from msgspec import Struct
 from redpaxos.machine import read
@@ -237,7 +249,8 @@ def source_of(design: Design, *, is_new: bool) -> str:
     """Return the source of a module with the class `Store`. The caller must supply the function `describe`."""
     container = CONTAINERS[design.container]
     annotation, initial, change = VALUES[design.value]
-    other, declaration = DECLARATIONS[design.declaration]
+    declarations = DECLARATIONS if design.is_unannotated else DECLARATIONS | _ANNOTATED
+    other, declaration = declarations[design.declaration]
     deployed = design.deploy if is_new else ""
     return f"""{_PRELUDE}
 class Status(Enum):
@@ -263,8 +276,8 @@ def changed(value, n):
 class Store:
     log = logging.getLogger('store')
     PATTERN = re.compile('a+')
-    PRICES = {{'tea': [2]}}
-    LIMIT: Final[int] = {3 if deployed == "constant" else 10}
+    PRICES: ClassVar = {{'tea': [2]}}
+    LIMIT: ClassVar[int] = {3 if deployed == "constant" else 10}
     rows: {container.annotation} = {container.initial}
     archive: list[Row] = []
     {"extra: list[int] = []" if deployed == "field" else ""}
