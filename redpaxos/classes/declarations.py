@@ -80,32 +80,36 @@ def is_mutable_data(value: object, owner: type) -> bool:
 
 def require_unambiguous(instance: object) -> None:
     """Raise AmbiguousClassError unless it is clear which attributes are stored. The error names all that are not."""
-    if problems := list(dict.fromkeys(_ambiguities(instance))):
-        raise AmbiguousClassError("; ".join(problems))
+    names: dict[str, list[str]] = {}
+    for name, annotation in dict(_ambiguities(instance)).items():
+        names.setdefault(annotation, []).append(name)
+    if names:
+        advice = "; ".join(f"{', '.join(group)} with {annotation}" for annotation, group in names.items())
+        raise AmbiguousClassError(
+            f"an attribute needs an annotation that says whether it is stored. For state, annotate {advice}. For a "
+            "constant or a cache, use ClassVar[...], which always takes its value from the code"
+        )
 
 
-def _ambiguities(instance: object) -> Iterator[str]:
+def _ambiguities(instance: object) -> Iterator[tuple[str, str]]:
+    """Yield the name of each ambiguous attribute, and the annotation that would store it."""
     kind = type(instance)
     hints = class_hints(kind)
     for name in getattr(instance, "__dict__", ()):
         if name not in hints:
-            yield f"{kind.__name__}.{name} needs an annotation in the body of the class: {_type_for(name)}"
+            yield f"{kind.__name__}.{name}", _annotation_for(name)
     for name, hint in field_hints(kind).items():
         wrappers = list(_wrappers_of(hint))
         if (name.isupper() or Final in wrappers) and _STORED not in wrappers:
-            yield (
-                f"{kind.__name__}.{name} needs another annotation, because it may be state or a constant: "
-                f"{_stored_version_of(hint)} to keep its stored value, or ClassVar[...] to take its value from the code"
-            )
-    for owner in (kind, *record_classes(kind)):
-        for name, value in _unannotated(owner):
-            looks_like_field = owner is kind and type(value) in _INITIAL_TYPES and not name.isupper()
-            if looks_like_field or is_mutable_data(value, owner):
-                field = _type_for(name) if owner is kind else "its type"
-                yield (
-                    f"{owner.__name__}.{name} needs an annotation: {field} to store it, or ClassVar[...] if it is a "
-                    "constant or a cache"
-                )
+            yield f"{kind.__name__}.{name}", _stored_version_of(hint)
+    for name, value in _unannotated(kind):
+        looks_like_field = type(value) in _INITIAL_TYPES and not name.isupper()
+        if looks_like_field or is_mutable_data(value, kind):
+            yield f"{kind.__name__}.{name}", _annotation_for(name)
+    for record in record_classes(kind):
+        for name, value in _unannotated(record):
+            if is_mutable_data(value, record):
+                yield f"{record.__name__}.{name}", "its type"
 
 
 def _unannotated(kind: type) -> list[tuple[str, object]]:
@@ -122,7 +126,7 @@ def _wrappers_of(hint: Any) -> Iterator[object]:
     yield hint
 
 
-def _type_for(name: str) -> str:
+def _annotation_for(name: str) -> str:
     return f'Annotated[..., "{_STORED}"]' if name.isupper() else "its type"
 
 

@@ -39,7 +39,7 @@ def refusal(body, types=TYPES):
     ],
 )
 def test_a_mutable_attribute_needs_an_annotation_whatever_its_name(name, value):
-    assert f"Shop.{name} needs an annotation" in refusal(f"{name} = {value}")
+    assert f"annotate Shop.{name} with" in refusal(f"{name} = {value}")
     Deploy(f"{name}: ClassVar = {value}", TYPES).do("pass")
 
 
@@ -61,8 +61,8 @@ def test_constants_and_objects_of_libraries_need_no_annotation(body):
     [
         ("a = deque([1])", "its type", "deque[int]"),
         ("A = deque([1])", 'Annotated[..., "stored"]', "Annotated[deque[int], 'stored']"),
-        ("A: list[int] = [1]", ' Annotated[..., "stored"]', "Annotated[list[int], 'stored']"),
-        ("A: Annotated[list[int], 'a'] = [1]", ' Annotated[..., "stored"]', "Annotated[list[int], 'a', 'stored']"),
+        ("A: list[int] = [1]", 'Annotated[..., "stored"]', "Annotated[list[int], 'stored']"),
+        ("A: Annotated[list[int], 'a'] = [1]", 'Annotated[..., "stored"]', "Annotated[list[int], 'a', 'stored']"),
         ("a: Final[list[int]] = [1]", 'Final[Annotated[..., "stored"]]', "Final[Annotated[list[int], 'stored']]"),
         ("a: Final = [1]", 'Final[Annotated[Any, "stored"]]', "Final[Annotated[Any, 'stored']]"),
     ],
@@ -71,7 +71,7 @@ def test_each_annotation_that_the_refusal_names_is_enough(body, advice, annotati
     name = body[0]
     value = body.partition(" = ")[2]
     text = refusal(body)
-    assert all(part in text for part in (f"Shop.{name} ", advice, "ClassVar[...]"))
+    assert all(part in text for part in (f"Shop.{name} with {advice}.", "ClassVar[...]"))
     host = Deploy(f"{name}: {annotation} = {value}").do(f"self.{name}.append(2)")
     assert Deploy(f"{name}: {annotation} = {value}", after=host).show(f"list(self.{name})") == "[1, 2]"
     assert Deploy(f"{name}: ClassVar = {value}", after=host).show(f"list(self.{name})") == "[1]"
@@ -79,7 +79,7 @@ def test_each_annotation_that_the_refusal_names_is_enough(body, advice, annotati
 
 def test_one_refusal_names_every_attribute():
     text = refusal("count = 0; RATES = {}; LIMIT: int = 1\ndef __init__(self): self.total = 0")
-    assert all(f"Shop.{name} needs" in text for name in ("count", "RATES", "LIMIT", "total"))
+    assert all(f"Shop.{name}" in text for name in ("count", "RATES", "LIMIT", "total"))
 
 
 @pytest.mark.parametrize("hint", ["Row", "dict[int, list[Row]]", "Pair", "Entry", "Base"])
@@ -95,7 +95,7 @@ def test_a_mutable_attribute_of_a_record_class_needs_an_annotation(hint):
         class Entry(TypedDict):
             row: Row
         """
-    assert "Row.tags needs an annotation" in refusal(f"held: {hint} | None = None", types)
+    assert "Row.tags with its type" in refusal(f"held: {hint} | None = None", types)
 
 
 def test_only_fields_need_annotations_that_can_be_resolved():

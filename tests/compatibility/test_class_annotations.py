@@ -96,7 +96,7 @@ def test_a_refusal_changes_no_file_and_both_releases_take_turns_on_the_state(
         before = files_of(cluster.data_directory("n1"))
         cluster.start("n1", options=OPTIONS)
         assert cluster.exit_code("n1") == 2
-        assert all(f"Shop.{name} needs" in cluster.log("n1").read_text() for name, *_ in ATTRIBUTES)
+        assert all(f"Shop.{name}" in cluster.log("n1").read_text() for name, *_ in ATTRIBUTES)
         assert files_of(cluster.data_directory("n1")) == before
 
         write_class(tmp_path, is_annotated=True)

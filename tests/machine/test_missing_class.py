@@ -94,6 +94,6 @@ def test_an_ambiguous_class_stops_even_a_node_that_has_its_state_and_no_file_cha
     with serve({"lottery": Lottery}) as node, node.connect() as client:
         client.machine("lottery").proxy(Lottery, timeout=DEADLINE_SECONDS).draw(1)
     before = files()
-    with pytest.raises(AddressError, match=r"Ambiguous\.paid needs an annotation"):
+    with pytest.raises(AddressError, match=r"Ambiguous\.paid with its type"):
         serve({"lottery": Ambiguous})
     assert files() == before

@@ -47,4 +47,20 @@ MUTANTS = (
         "the log has all that a call has changed",
         "tests/classes/test_stored_or_rejected.py::test_a_change_that_equality_does_not_show_is_stored",
     ),
+    Mutant(
+        "a runner overlooks a change to a class attribute",
+        "Body.undo_changes",
+        "self.is_current()",
+        "True",
+        "the log has all that a call has changed",
+        "tests/classes/test_class_attributes.py::test_the_change_is_rejected_and_undone_whatever_else_the_method_does",
+    ),
+    Mutant(
+        "a node accepts a mutable class attribute without an annotation",
+        "_ambiguities",
+        "is_mutable_data(value, kind)",
+        "False",
+        "the log has all that a call has changed",
+        "tests/classes/test_declarations.py::test_a_mutable_attribute_needs_an_annotation_whatever_its_name",
+    ),
 )
