@@ -97,7 +97,7 @@ class _InitialValue:
         parts = parts_of(value)
         self.fingerprint = Fingerprint(parts)
         self._records = [(part, dict(attributes_of(part))) for part in parts if is_record(part.__class__)]
-        self._containers: list[tuple[Any, object]] = [
+        self._containers: list[tuple[Any, Any]] = [
             (part, copy(part)) for part in parts if isinstance(part, dict | set | list | deque | bytearray)
         ]
 
