@@ -48,10 +48,11 @@ from redpaxos.classes.values import (
 # This byte is never used in MessagePack.
 _TAGGED = b"\xc1"
 _BUILT_IN: dict[str, type] = {kind.__name__: kind for kind in STORABLE}
-# A key among a record's added attributes. It is nil if attributes are left to the hook. Older versions also stored a
-# list of the attributes that a method had deleted, which means the same as no key.
+# The key, among a record's added attributes, of `absent` for build_record(). Release 5 ignores it.
 _ABSENT = "__absent__"
 _NIL = encode(None)
+_NO_NAMES = encode([])
+_COMPLETE_MARK = encode(_ABSENT) + encode(_NO_NAMES)
 
 EXTRA_COLLECTIONS = (defaultdict, deque, Counter, OrderedDict)
 """The collections that are allowed in a field's annotation although msgspec does not support them."""
@@ -397,14 +398,20 @@ def _dump_attributes(record: Any, unknown: Unknown, has_transient: bool) -> tupl
             added[name] = _shared_codec(Any).dump_part(value, unknown, has_transient)
             # This value is newer than one that another version has stored under the same name.
             declared.pop(name, None)
-    if hook_of(kind) and has_transient and _transient_in(parts_of(record)):
-        added[_ABSENT] = _NIL
+    if hook_of(kind):
+        added[_ABSENT] = _NIL if has_transient and _transient_in(parts_of(record)) else _NO_NAMES
     return declared, added
+
+
+def gains_marks(stored: bytes, encoded: bytes) -> bool:
+    """Return whether a new encoding marks more records as complete than the stored one, which predates release 15."""
+    return encoded.count(_COMPLETE_MARK) > stored.count(_COMPLETE_MARK)
 
 
 def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
     declared, added = content
-    is_complete = added.pop(_ABSENT, None) != _NIL
+    mark = added.pop(_ABSENT, b"")
+    absent = decode(mark or _NO_NAMES)
     stored = {name: (_shared_codec(Any), encoded) for name, encoded in added.items()}
     for name, field in declared_fields(kind).items():
         if field.encode_name in declared:
@@ -414,4 +421,4 @@ def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
         return {name: codec.load(encoded, unknown) for name, (codec, encoded) in stored.items()}
 
     # The remaining stored attributes are not declared by this version.
-    return build_record(kind, load, declared, unknown, is_complete=is_complete)
+    return build_record(kind, load, declared, absent, unknown, is_complete=mark == _NO_NAMES)

@@ -30,7 +30,7 @@ from typing import Any
 from msgspec.msgpack import decode, encode
 
 from redpaxos.classes.changes import Edit, Table, edit_between
-from redpaxos.classes.exact import ValueCodec
+from redpaxos.classes.exact import ValueCodec, gains_marks
 from redpaxos.classes.records import Unknown, remove_attribute, set_attribute
 from redpaxos.classes.tracking import (
     Fingerprint,
@@ -564,7 +564,9 @@ class LiveField:
             if is_read and is_same(value, former, with_private=False):
                 self._shared.has_read_caches = True
                 return stored
-            if not unknown and len(encoded) == len(stored) and is_same(value, former):
+            # Marks alone are no reason to write a value again, since all rows together may not fit in one change.
+            has_same_layout = len(encoded) == len(stored) or gains_marks(stored, encoded)
+            if not unknown and has_same_layout and is_same(value, former):
                 return stored
         return encoded
 

@@ -152,4 +152,4 @@ def _load_record(info: Any, stored: dict[str, bytes], unknown: Unknown) -> objec
     def load(unknown: Unknown) -> dict[str, object]:
         return {field.name: load_plain(field.type, raw, unknown) for field, raw in declared}
 
-    return build_record(class_of(info), load, stored, unknown, is_complete=False)
+    return build_record(class_of(info), load, stored, None, unknown)

@@ -67,23 +67,27 @@ def build_record(
     kind: Any,
     load: Callable[[Unknown], dict[str, object]],
     undeclared: dict[str, bytes],
+    absent: list[str] | None,
     unknown: Unknown,
     *,
-    is_complete: bool,
+    is_complete: bool = False,
 ) -> object:
     """Return a record with the attributes that `load` decodes.
 
-    `is_complete` means that the record was stored with all its attributes. The hook then derives only new fields.
+    `is_complete` means that the record was stored with all its attributes, so the hook derives only new fields. Before
+    release 15, no record said so. `absent` then lists the attributes that a method has deleted. It is None if the
+    record was stored without its derived attributes.
     """
     stored = load(unknown)
     record = _with_defaults(kind, stored)
     fields = declared_fields(kind)
     lacking = [name for name in fields if name not in stored]
     unstored = [name for name in lacking if not _is_repeatable(fields[name].default_factory)]
-    if hook_of(kind) and (lacking or not is_complete):
+    if hook_of(kind) and (lacking or absent is None or (not is_complete and _would_derive(kind, load, absent))):
         _derive(record, load, unknown)
         # An attribute that a method has deleted stays deleted.
-        for name in attributes_of(record).keys() - stored.keys() - fields.keys() if is_complete else ():
+        deleted = attributes_of(record).keys() - stored.keys() if is_complete else set(absent or ())
+        for name in deleted.difference(fields):
             remove_attribute(record, name)
         if derived := {name: value for name, value in attributes_of(record).items() if name not in stored}:
             rebuilt = _with_defaults(kind, load({}))
@@ -139,12 +143,24 @@ def _without_hook(kind: Any) -> Any:
     return type(kind)("WithoutHook", (kind,), {"__post_init__": lambda _: None}) if hook_of(kind) else kind
 
 
-def _derive(record: Any, load: Callable[[Unknown], dict[str, object]], unknown: Unknown) -> None:
-    """Run the record's `__post_init__`, then restore each stored attribute that it changed."""
+def _would_derive(kind: type, load: Callable[[Unknown], dict[str, object]], absent: list[str]) -> bool:
+    """Return whether the hook adds an attribute to a stored record. The hook runs on a copy, which is discarded."""
+    stored = load({})
+    trial = _with_defaults(kind, stored)
+    _run_hook(trial)
+    return bool(own_attributes(trial).keys() - stored.keys() - set(absent))
+
+
+def _run_hook(record: object) -> None:
     # A check that passed when the record was created may fail now. That matters only to a call that uses an attribute
     # which is then missing (why_underived).
     with suppress(Exception):
         getattr(record, hook_of(record.__class__))()
+
+
+def _derive(record: Any, load: Callable[[Unknown], dict[str, object]], unknown: Unknown) -> None:
+    """Run the record's `__post_init__`, then restore each stored attribute that it changed."""
+    _run_hook(record)
     for name, value in load({}).items():
         # A hook may give private attributes to the records in a declared attribute.
         if not is_same(value, getattr(record, name, ...), with_private=name.startswith("_")):

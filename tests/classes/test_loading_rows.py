@@ -1,7 +1,9 @@
 """Loading a row runs no constructor and guesses nothing, and a row that cannot be loaded does not affect other rows."""
 
 import pytest
+from msgspec.msgpack import decode, encode
 
+from redpaxos.classes.changes import CallOutcome
 from tests.classes.deploys import MODULES, Deploy
 
 ROWS = "rows: dict[int, Row] = {}"
@@ -51,6 +53,38 @@ def test_a_later_hook_derives_a_new_attribute_once_it_is_annotated(declaration):
     assert "'twice'" in unannotated.read("show", "self.row.twice").reason
     new = Deploy(ONE, row(declaration, hook), old)
     assert new.show("self.row._left, self.row.twice, hasattr(self.row, '_gone')") == "(2, 2, False)"
+
+
+def without_marks(host, absent=None):
+    """Store the rows again as releases 6 to 14 did, which listed deleted attributes and marked no row as complete."""
+    (edit,) = host.machine.blueprint.whole_state(host.runner.instance)
+    for key, value in list(edit.written.items())[1:]:
+        name, (declared, added) = decode(value[1:])
+        assert added.pop("__absent__") == encode([])
+        added |= {"__absent__": encode(absent)} if absent else {}
+        edit.written[key] = value[:1] + encode((name, (declared, added)))
+    host.machine.apply(encode(CallOutcome(host.machine.version, encode([edit]), b"")))
+    return host
+
+
+def test_an_unmarked_row_gets_what_a_later_hook_derives_but_not_what_was_deleted():
+    hook = "self._left = 9; self._gone = 1"
+    old = Deploy(ROWS, row(hook=hook)).do("self.rows[1] = one = Row(1); one._left = 2; del one._gone")
+    assert without_marks(old, ["_gone"]).show("vars(self.rows[1])") == "{'size': 1, '_left': 2}"
+    new = Deploy(ROWS, row(hook=f"{hook}; self.twice = 2 * self.size"), old)
+    assert new.show("vars(self.rows[1])") == "{'size': 1, '_left': 2, 'twice': 2}"
+
+
+def test_the_hook_of_an_unmarked_row_does_not_reset_the_rows_inside_it():
+    types = "@dataclass\nclass Item: ...\n" + row("item: Item", hook="self.item._left = 9")
+    host = Deploy(ROWS, types).do("self.rows[1] = Row(1, Item()); self.rows[1].item._left = 2")
+    assert without_marks(host).show("self.rows[1].item._left") == "2"
+
+
+def test_unmarked_rows_are_not_written_again_only_to_mark_them():
+    host = without_marks(Deploy(ROWS, row(hook="pass")).do("self.rows = {1: Row(1), 2: Row(2)}"))
+    version = host.machine.version
+    assert host.do("self.rows = dict(self.rows)").machine.version == version
 
 
 def test_a_missing_attribute_of_a_row_without_a_hook_is_an_ordinary_exception():

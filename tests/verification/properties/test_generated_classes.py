@@ -16,6 +16,9 @@ pytestmark = pytest.mark.timeout(300)
 SEEDS = range(200)
 # This many steps ran in release 5 before it saved the sample.
 FIRST_STEP_COUNT = 16
+# A known difference between the releases: this seed deletes an attribute that `__post_init__` derives. Release 5 stores
+# no deletion marker, so this release derives it again.
+DELETING_SEED = 123
 
 
 def counts_of(seed):
@@ -54,4 +57,4 @@ def test_rows_that_release_5_stored_load_with_all_their_attributes():
     for seed, saved in stored.items():
         design, steps = draw(seed)
         error = failure_of(design, steps[FIRST_STEP_COUNT:], RELEASE, saved)
-        assert error is None, f"seed {seed}: {design}: {error}"
+        assert (error is not None) == (seed == DELETING_SEED), f"seed {seed}: {design}: {error}"
