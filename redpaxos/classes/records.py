@@ -151,7 +151,7 @@ def _would_derive(kind: type, load: Callable[[Unknown], dict[str, object]], abse
     return bool(own_attributes(trial).keys() - stored.keys() - set(absent))
 
 
-def _run_hook(record: object) -> None:
+def _run_hook(record: Any) -> None:
     # A check that passed when the record was created may fail now. That matters only to a call that uses an attribute
     # which is then missing (why_underived).
     with suppress(Exception):
