@@ -23,9 +23,9 @@ import msgspec
 from msgspec.inspect import type_info
 from msgspec.msgpack import Decoder, decode, encode
 
-from redpaxos.classes.body import class_hints
+from redpaxos.classes.declarations import class_hints
 from redpaxos.classes.plain import class_of, entries_of, items_of, load_plain, types_in
-from redpaxos.classes.records import Unknown, build_record, hook_of, runs_code, underived
+from redpaxos.classes.records import Unknown, build_record, hook_of, runs_code
 from redpaxos.classes.unreadable import Unreadable, stored_bytes
 from redpaxos.classes.values import (
     COLLECTIONS,
@@ -48,9 +48,11 @@ from redpaxos.classes.values import (
 # This byte is never used in MessagePack.
 _TAGGED = b"\xc1"
 _BUILT_IN: dict[str, type] = {kind.__name__: kind for kind in STORABLE}
-# The key, among a record's added attributes, of a non-empty `absent` for build_record(). Release 5 ignores it.
+# The key, among a record's added attributes, of `absent` for build_record(). Release 5 ignores it.
 _ABSENT = "__absent__"
 _NIL = encode(None)
+_NO_NAMES = encode([])
+_COMPLETE_MARK = encode(_ABSENT) + encode(_NO_NAMES)
 
 EXTRA_COLLECTIONS = (defaultdict, deque, Counter, OrderedDict)
 """The collections that are allowed in a field's annotation although msgspec does not support them."""
@@ -397,15 +399,19 @@ def _dump_attributes(record: Any, unknown: Unknown, has_transient: bool) -> tupl
             # This value is newer than one that another version has stored under the same name.
             declared.pop(name, None)
     if hook_of(kind):
-        absent = None if has_transient and _transient_in(parts_of(record)) else underived(record)
-        if absent != []:
-            added[_ABSENT] = encode(absent)
+        added[_ABSENT] = _NIL if has_transient and _transient_in(parts_of(record)) else _NO_NAMES
     return declared, added
+
+
+def gains_marks(stored: bytes, encoded: bytes) -> bool:
+    """Return whether a new encoding marks more records as complete than the stored one, which predates release 15."""
+    return encoded.count(_COMPLETE_MARK) > stored.count(_COMPLETE_MARK)
 
 
 def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
     declared, added = content
-    absent = decode(added.pop(_ABSENT)) if _ABSENT in added else []
+    mark = added.pop(_ABSENT, b"")
+    absent = decode(mark or _NO_NAMES)
     stored = {name: (_shared_codec(Any), encoded) for name, encoded in added.items()}
     for name, field in declared_fields(kind).items():
         if field.encode_name in declared:
@@ -415,4 +421,4 @@ def _build_record(kind: Any, content: Any, unknown: Unknown) -> object:
         return {name: codec.load(encoded, unknown) for name, (codec, encoded) in stored.items()}
 
     # The remaining stored attributes are not declared by this version.
-    return build_record(kind, load, declared, absent, unknown)
+    return build_record(kind, load, declared, absent, unknown, is_complete=mark == _NO_NAMES)
