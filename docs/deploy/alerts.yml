@@ -33,7 +33,7 @@ groups:
         expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) > 0
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "Old votes are deleted, and too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner with a data directory, and replace no node until it is ready. If no node has one, only an old disk or a backup helps: run `redpaxos status`."}
+        annotations: {summary: "Old votes are deleted, and too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner on a lasting disk, and replace no node until it is ready. If no node has one, only an old disk or a backup helps: run `redpaxos status`."}
       - alert: RedpaxosReplicaAbsent
         expr: max by (job, replica) (redpaxos_replica_expected) unless max by (job, replica) (redpaxos_replica_running)
         for: 10m
@@ -43,7 +43,7 @@ groups:
         expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) == 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "The acceptors' disks grow, because too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner with a data directory."}
+        annotations: {summary: "The acceptors' disks grow, because too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner on a lasting disk."}
       - alert: RedpaxosRestoreUnfinished
         expr: min by (job) (redpaxos_half_restored) == 1
         for: 10m

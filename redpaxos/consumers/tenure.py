@@ -206,7 +206,7 @@ class Tenure:
         log, so the start cannot move again.
         """
         if record.seeks_start:
-            first = self._job.log_reader.first_revision(node="", needs_quorum=True, timeout=self._job.request_seconds)
+            first = self._job.log_reader.first_revision(timeout=self._job.request_seconds)
             record = replace(record, shards=[Shard(first)] * SHARD_COUNT)
         return replace(record, seeks_start=False, hold=0)
 

@@ -69,10 +69,10 @@ def test_a_watch_that_has_read_all_of_its_compacted_changes_gets_the_later_ones(
 
 def test_a_wipe_fails_only_the_watches_that_need_a_compacted_change():
     store = WatchedStore(history_count=2000)
-    store._history.wipe_compacted()  # noqa: SLF001
+    store.wipe_history()
     fill(store, (f"key/{number:04}/" for number in range(0, 2000, 2)))
     store._history.forget_before(1001)  # noqa: SLF001
-    store._history.wipe_compacted()  # noqa: SLF001
+    store.wipe_history()
     assert not any(changes(store, f"key/{number:04}/", 1).lost for number in range(1, 2000, 20))
     assert changes(store, "key/0002/", 2) == Changed((), 2, lost=True)
     fill(store, ["key/0002/"])
