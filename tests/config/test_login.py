@@ -83,6 +83,7 @@ def test_the_command_runs_without_a_shell():
         (("--credentials-command", " "), 2, "a program and its arguments"),
         (("--credentials-command", "echo hush", "--credentials-file", "f"), 2, "either"),
         (("--credentials-command", "false hush"), 4, "the credentials command false: it exited with code 1"),
+        (("--credentials-command", "PASSWORD=hush fetch"), 4, "the credentials command PASSWORD: No such file"),
         (("--credentials-command", "echo hush too"), 4, "check what the credentials command echo returns"),
         (("--credentials-file", "/no/such/file"), 4, "the credentials file /no/such/file: No such file"),
     ],

@@ -31,7 +31,9 @@ def test_retention_waits_for_a_parked_stream_and_the_overview_says_so(workers, c
     overview = Observer("test").overview(client)
     assert any("waits for these consumers: billing" in warning for warning in overview["warnings"])
     assert overview["consumers"]["rows"] == [["billing", "", "4", "0", "0", "1", "2"]]
-    assert overview["parked"]["rows"] == [["billing", "order/3", "4", "ValueError: declined", "2"]]
+    assert overview["parked"]["rows"] == [["billing", "order/3", "4", "ValueError", "2"]]
+    watched = Observer("test", shows_values=True).overview(client)
+    assert watched["parked"]["rows"] == [["billing", "order/3", "4", "ValueError: declined", "2"]]
 
 
 def test_only_a_forced_trim_overtakes_a_consumer(workers, client):
