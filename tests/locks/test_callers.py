@@ -63,7 +63,7 @@ def test_a_caller_that_gave_up_frees_nothing_when_it_cleans_up(cluster, threads)
         assert lock.holds()
 
 
-def test_a_caller_that_gave_up_cannot_release_the_with_of_another_and_is_warned_without_one(cluster, threads, caplog):
+def test_a_caller_that_gave_up_cannot_release_the_lock_of_another(cluster, threads):
     def fail_and_release():
         assert not lock.acquire(0)
         lock.release()
@@ -73,9 +73,10 @@ def test_a_caller_that_gave_up_cannot_release_the_with_of_another_and_is_warned_
             threads.submit(fail_and_release).result(60)
         assert lock.holds()
     lock.acquire()
-    threads.submit(fail_and_release).result(60)
-    assert not lock.locked()
-    assert "release only what was acquired" in caplog.text
+    with pytest.raises(RejectedError, match="release only what was acquired"):
+        threads.submit(fail_and_release).result(60)
+    assert lock.holds()
+    lock.release()
 
 
 def test_callers_that_join_together_leave_no_member_behind(cluster, threads):

@@ -3,7 +3,7 @@
 import asyncio
 import threading
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, nullcontext
 from contextvars import Context, copy_context
 from queue import SimpleQueue
 
@@ -201,17 +201,37 @@ each_exclusive = pytest.mark.parametrize("make", EXCLUSIVE, ids=["lock", "semaph
 
 @each_exclusive
 @pytest.mark.parametrize("new_context", [Context, copy_context])
-def test_a_release_after_a_failed_acquire_is_a_loss_for_the_holder(client, make, callbacks, new_context):
-    lock = make(client, on_lost=print)
+@pytest.mark.parametrize("has_helper", [False, True])
+def test_a_release_after_a_failed_acquire_leaves_the_holder_its_lock(client, make, new_context, has_helper):
+    lock = make(client)
 
     def careless():
         assert not lock.acquire(blocking=False)
-        lock.release()
+        with pytest.raises(RejectedError, match=r"its acquire\(\) failed"):
+            elsewhere(copy_context().run, lock.release) if has_helper else lock.release()
 
     lock.acquire()
     elsewhere(new_context().run, careless)
-    assert lock.lost.is_set()
-    assert (lock.claims(), callbacks) == ([], [])
+    assert (lock.holds(), lock.lost.is_set()) == (True, False)
+    lock.release()
+
+
+@each_exclusive
+def test_a_release_after_a_cancelled_acquire_leaves_the_holder_its_lock(client, make):
+    async def careless(lock):
+        with pytest.raises(TimeoutError):
+            async with asyncio.timeout(0):
+                await lock.acquire()
+        with pytest.raises(RejectedError, match=r"its acquire\(\) failed"):
+            await lock.release()
+
+    async def main():
+        lock = make(redpaxos.asyncio.Client(client))
+        await lock.acquire()
+        await asyncio.create_task(careless(lock))
+        return await lock.holds()
+
+    assert asyncio.run(main())
 
 
 def test_a_dispatcher_that_finds_no_free_permit_causes_no_loss_for_its_job(client):
@@ -225,11 +245,12 @@ def test_a_dispatcher_that_finds_no_free_permit_causes_no_loss_for_its_job(clien
 
 @each_exclusive
 @pytest.mark.parametrize("tries_first", [False, True])
-def test_a_task_that_gets_a_lock_through_a_queue_causes_a_loss_only_if_its_acquire_failed(client, make, tries_first):
+def test_a_task_that_gets_a_lock_through_a_queue_releases_it_unless_its_acquire_failed(client, make, tries_first):
     async def work(jobs):
         lock = await jobs.get()
         assert not (tries_first and await lock.acquire(blocking=False))
-        await lock.release()
+        with pytest.raises(RejectedError) if tries_first else nullcontext():
+            await lock.release()
 
     async def main():
         jobs = asyncio.Queue()
@@ -239,9 +260,9 @@ def test_a_task_that_gets_a_lock_through_a_queue_causes_a_loss_only_if_its_acqui
         lost = lock.lost
         jobs.put_nowait(lock)
         await worker
-        return lost.is_set(), lock.lost.is_set()
+        return lost.is_set(), await lock.holds()
 
-    assert asyncio.run(main()) == (tries_first, tries_first)
+    assert asyncio.run(main()) == (False, tries_first)
 
 
 def at_depth(depth, function):
