@@ -1,11 +1,8 @@
 """Refuse the objects that cannot be sent as JSON, with advice."""
 
 import json
-import logging
 from dataclasses import is_dataclass
 from typing import Any
-
-log = logging.getLogger("redpaxos")
 
 # By the name of the class, so that a client need not import these modules.
 _CONVERSIONS = {
@@ -31,12 +28,18 @@ class AdvisingEncoder(json.JSONEncoder):
             raise TypeError(_with_advice(str(error), o)) from None
 
 
-def warn_if_model(values: object) -> None:
-    """Log a warning if a batch is a pydantic model that yields its fields, which is valid but rarely intended."""
-    iterate = getattr(type(values), "__iter__", None)
+def why_no_batch(values: object) -> str:
+    """Return why a pydantic model or a named tuple is no batch, although it is iterable. Otherwise return ""."""
+    kind = type(values)
+    iterate = getattr(kind, "__iter__", None)
     if getattr(iterate, "__module__", None) in ("pydantic.main", "pydantic.v1.main"):
-        advice = 'for one entry, pass [model.model_dump(mode="json")]; for one per field, pass list(model)'
-        log.warning("each field of the model %s becomes an entry: %s", type(values).__name__, advice)
+        conversion = 'value.model_dump(mode="json")'
+    elif issubclass(kind, tuple) and hasattr(kind, "_asdict"):
+        conversion = "value._asdict()"
+    else:
+        return ""
+    advice = f"for one entry, pass [{conversion}]; for one entry per field, pass list(value)"
+    return f"values must be a list of values, found one {kind.__name__}: {advice}"
 
 
 def _with_advice(problem: str, value: object) -> str:

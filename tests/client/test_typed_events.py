@@ -4,6 +4,7 @@ import re
 from dataclasses import make_dataclass
 from datetime import UTC, datetime
 from decimal import Decimal
+from typing import NamedTuple
 from uuid import UUID
 
 import msgspec
@@ -48,7 +49,7 @@ def test_producers_and_actors_give_the_same_advice(redpaxos_cluster):
                 call(Model(**VALUES))
 
 
-def test_a_model_as_a_batch_causes_a_warning_unless_it_defines_its_own_iteration(redpaxos_cluster, caplog):
+def test_a_model_as_a_batch_is_refused_unless_it_defines_its_own_iteration(redpaxos_cluster):
     class Placed(pydantic.BaseModel):
         item: str
 
@@ -56,12 +57,19 @@ def test_a_model_as_a_batch_causes_a_warning_unless_it_defines_its_own_iteration
         def __iter__(self):
             return iter(self.root)
 
+    class Row(NamedTuple):
+        item: str
+
+    for append in (
+        redpaxos_cluster.propose_many,
+        lambda values: redpaxos_cluster.append_to_streams({"order/7": values}),
+    ):
+        with pytest.raises(RejectedError, match=MODEL_DUMP):
+            append(Placed(item="tea"))
+        with pytest.raises(RejectedError, match=r"found one Row: for one entry, pass \[value._asdict"):
+            append(Row(item="tea"))
     redpaxos_cluster.propose_many(Items(["tea", "cake"]))
     assert [entry.value for entry in redpaxos_cluster.log()] == ["tea", "cake"]
-    assert not re.search(MODEL_DUMP, caplog.text)
-    redpaxos_cluster.append_to_streams({"order/7": Placed(item="tea")})
-    redpaxos_cluster.propose_many(Placed(item="tea"))
-    assert len(re.findall(MODEL_DUMP, caplog.text)) == 2
 
 
 @pytest.mark.parametrize("redpaxos_transport", ["memory"])
