@@ -1,5 +1,7 @@
 #!/bin/sh
-# Print a Redis ACL file for a cluster: sh acl.sh [--prefix PREFIX] [--own-channels] CLUSTER NODE... > users.acl
+# Print a Redis ACL file for a cluster:
+#
+#     sh acl.sh [--prefix PREFIX] [--own-channels | --all-channels] CLUSTER NODE... > users.acl
 #
 # It has the users of docs/security.md and `admin`, and disables `default`. Each user's name and password are in
 # USER.login in the current directory, in the format of --credentials-file. Missing files get a random password.
@@ -8,11 +10,13 @@
 #
 # app:NAME         In place of a NODE, add the user NAME with the rights of `app`, as a login for one application.
 # --prefix PREFIX  Begin each user's name with PREFIX, and omit `admin` and `default`. Append this output to the ACL file
-#                  of a server that has other users, such as those of another cluster.
+#                  of a server that has other users, such as those of another cluster. It needs one of the next two.
 # --own-channels   Deny PSUBSCRIBE, so that users can subscribe only to this cluster's channels. The ACL then cannot tell
 #                  a node's messages from a client's, so sign the messages.
 #                  PSUBSCRIBE needs all channels, because an ACL must list each pattern literally, and each client's
 #                  pattern contains its random name.
+# --all-channels   Let the users of nodes and applications subscribe to every channel of the server, and so read the
+#                  messages of all its other users. This is the default without --prefix.
 set -eu
 umask 077
 
@@ -24,20 +28,27 @@ fail() {
 check_name() {
     case $1 in
         "" | *[!A-Za-z0-9_.-]*) fail "'$1' is not a name: use letters, digits, _, . and -, with one argument for each node" ;;
-        --*) echo "acl.sh: '$1' is used as a name; the options are --prefix and --own-channels, before the cluster" >&2 ;;
+        --*) echo "acl.sh: '$1' is used as a name; the options go before the cluster" >&2 ;;
     esac
 }
 
 prefix=
-own_channels=
+channels=
 while [ $# -ge 2 ]; do
     case $1 in
         --prefix) check_name "$2"; prefix=$2; shift 2 ;;
-        --own-channels) own_channels=yes; shift ;;
+        --own-channels | --all-channels)
+            [ "${channels:-$1}" = "$1" ] || fail "use either --own-channels or --all-channels"
+            channels=$1
+            shift
+            ;;
         *) break ;;
     esac
 done
-[ $# -ge 2 ] || fail "usage: sh acl.sh [--prefix PREFIX] [--own-channels] CLUSTER NODE..."
+[ $# -ge 2 ] || fail "usage: sh acl.sh [--prefix PREFIX] [--own-channels | --all-channels] CLUSTER NODE..."
+[ -z "$prefix" ] || [ -n "$channels" ] ||
+    fail "--prefix is for a shared server: add --own-channels and sign the cluster's messages," \
+        "or add --all-channels to let its users read every channel"
 cluster=$1
 check_name "$cluster"
 shift
@@ -79,7 +90,7 @@ answers="&redpaxos:$cluster:chosen &redpaxos:$cluster:rejected &redpaxos:$cluste
 # Add the node or application $1, which publishes as a client and as the sender $2, and on the channels $3.
 # With --ephemeral, that sender has a suffix.
 participant() {
-    if [ -n "$own_channels" ]; then
+    if [ "$channels" = --own-channels ]; then
         publish=$internal
         subscribe="resetchannels +subscribe $internal &redpaxos:$cluster:* $heartbeats"
     else

@@ -42,7 +42,8 @@ class Shop(ExitStack):
         self.cluster = self.enter_context(Cluster(server, directory, layout=ACTORS))
         self.cluster.configure(retention_entries=100, snapshot_bytes=20_000, kept_log_bytes=20_000)
         self._redis = self.enter_context(redis.Redis.from_url(server.unix_url))
-        script = ["sh", root / "docs/deploy/acl.sh", "--prefix", "u-", "test", *self.cluster.roles, "m0", "m1", "p3"]
+        options = ["--prefix", "u-", "--all-channels"]
+        script = ["sh", root / "docs/deploy/acl.sh", *options, "test", *self.cluster.roles, "m0", "m1", "p3"]
         for line in subprocess.check_output(script, cwd=directory, text=True).splitlines():
             server.cli("ACL", "SETUSER", *line.split()[1:])
         self.client = self.enter_context(

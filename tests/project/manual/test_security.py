@@ -185,6 +185,8 @@ def test_the_script_prints_the_users_of_the_page_and_keeps_their_passwords(tmp_p
     [
         (["demo"], "usage"),
         (["--prefix", "a-", "demo"], "usage"),
+        (["--prefix", "a-", "demo", "n1"], "add --own-channels and sign the cluster's messages, or add --all-channels"),
+        (["--own-channels", "--all-channels", "demo", "n1"], "use either"),
         (["--prefix", "a b", "demo", "n1"], "'a b' is not a name"),
         (["demo", "n3"], "n3.retiring must have two lines"),
         (["demo", "n1,n2"], "'n1,n2' is not a name"),
@@ -210,11 +212,11 @@ def test_the_script_prints_no_users_for_bad_input(tmp_path: Path, arguments: lis
 @pytest.mark.slow
 @pytest.mark.server
 @pytest.mark.needs("openssl")
-@pytest.mark.parametrize("option", ["", "--own-channels"])
+@pytest.mark.parametrize("option", ["--all-channels", "--own-channels"])
 def test_two_clusters_share_a_server_and_cannot_publish_for_each_other(tmp_path: Path, option: str) -> None:
     (block,) = (block for block in blocks("docs/security.md") if "--prefix" in block.text)
     shutil.copy(ROOT / "docs/deploy/acl.sh", tmp_path)
-    script = 'NAMES="n1 n2 n3"\n' + block.text.replace("acl.sh", f"acl.sh {option}")
+    script = 'NAMES="n1 n2 n3"\n' + block.text.replace("--own-channels", option)
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, check=True)
     # The fixture uses the default user until the server is up.
     acl_file = tmp_path / "loaded.acl"
@@ -238,7 +240,7 @@ def test_two_clusters_share_a_server_and_cannot_publish_for_each_other(tmp_path:
                 connection = stack.enter_context(redis.Redis.from_url(url(prefix + user)))
                 internal = f"redpaxos:{{{other}.0}}:learners:from:"
                 denied = [("PUBLISH", name, "") for name in (f"{internal}n1", f"redpaxos:{other}:propose")]
-                if option:
+                if option == "--own-channels":
                     denied += [("SUBSCRIBE", name) for name in (internal, f"redpaxos:{other}:chosen", "news")]
                     denied += [("PSUBSCRIBE", "*")]
                 for command in denied:
