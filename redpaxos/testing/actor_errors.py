@@ -19,8 +19,8 @@ class ActorErrors(ExitStack):
 
     def __init__(self) -> None:
         super().__init__()
-        # Whether the test has the fixture `redpaxos_actor_errors`. Otherwise only texts are kept, because an exception
-        # keeps the test's objects alive.
+        # Whether the test has the fixture `redpaxos_actor_errors`. Otherwise only failed assertions count. Of other
+        # exceptions only the texts are kept, because an exception keeps the test's objects alive.
         self.is_strict = False
         self.has_test_failed = False
         self.errors: list[BaseException] = []
@@ -30,7 +30,7 @@ class ActorErrors(ExitStack):
 
     @pytest.hookimpl(tryfirst=True)
     def pytest_runtest_makereport(self, item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-        """Fail a strict test, and show the exceptions in the report of any failed test."""
+        """Fail a test that has errors left, and show the exceptions in the report of any failed test."""
         if call.when == "teardown":
             self.close()
         if call.when != "setup" and self.errors:
@@ -67,7 +67,8 @@ class ActorErrors(ExitStack):
         if len(self._texts) < _SHOWN_COUNT:
             key = str(failure.actor), "".join(traceback.format_exception_only(error))
             self._texts.setdefault(key, "".join([f"{failure.actor}\n", *traceback.format_exception(error)]))
-        if self.is_strict and id(error) not in self._seen:  # An exception may pass through several actors.
+        fails_test = self.is_strict or isinstance(error, AssertionError | pytest.fail.Exception)
+        if fails_test and id(error) not in self._seen:  # An exception may pass through several actors.
             self._seen[id(error)] = error
             self.errors.append(error)
 

@@ -61,13 +61,13 @@ def test_the_caller_gets_the_exception(redpaxos_network, FIXTURE):
 @pytest.mark.parametrize(
     ("fixture", "end", "outcomes"),
     [
-        ("", "pass", {"passed": 7}),
-        ("", "assert False", {"passed": 2, "failed": 5}),
+        ("", "pass", {"passed": 3, "failed": 4, "errors": 1}),
+        ("", "assert False", {"passed": 2, "failed": 5, "errors": 1}),
         ("redpaxos_actor_errors", "pass", {"passed": 2, "failed": 5, "errors": 1}),
         ("redpaxos_actor_errors", "redpaxos_actor_errors.pop()", {"passed": 7, "errors": 1}),
     ],
 )
-def test_only_the_fixture_fails_a_test_and_every_failed_test_shows_the_tracebacks(pytester, fixture, end, outcomes):
+def test_an_assertion_always_fails_a_test_and_other_exceptions_need_the_fixture(pytester, fixture, end, outcomes):
     pytester.makepyfile(TESTS.replace("FIXTURE", fixture).replace("END", end))
     result = pytester.runpytest_subprocess("-p", "no:logging")
     result.assert_outcomes(**outcomes)
