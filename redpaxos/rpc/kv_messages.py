@@ -1,23 +1,27 @@
 """Validate and encode the arguments of key-value calls, and decode their results."""
 
 import reprlib
-from typing import Any, TypeVar, assert_never, cast
+from collections.abc import Sequence
+from typing import Any, NoReturn, TypeVar, assert_never, cast
 
 import msgspec
 from msgspec.structs import astuple, replace
 
-from redpaxos.errors import RejectedError
+from redpaxos.errors import ReadOmittedError, RejectedError
 from redpaxos.paxos.machines.kv.messages import (
     LONGEST_TTL_SECONDS,
     Add,
     Append,
+    Branch,
     ClaimFree,
     CompareAndSet,
     Condition,
     Delete,
     Expiring,
+    Found,
     Get,
     GetTtl,
+    Item,
     KeepTtl,
     KeyValueCommand,
     KeyValueQuestion,
@@ -170,6 +174,43 @@ def decode_answer(body: bytes) -> KeyValueResult:
     if isinstance(result, Malformed):
         raise rejection(result.reason)
     return result
+
+
+class OmittedItems(Sequence[Item]):
+    """The `items` of a read beyond a transaction's limit. An empty tuple would look like a missing key."""
+
+    def __len__(self) -> NoReturn:
+        problem = "this read was omitted, because a transaction reads at most 2 MiB"
+        raise ReadOmittedError(
+            f"{problem}: the transaction was executed, so repeat only the read, with get() or items()"
+        )
+
+    def __getitem__(self, index: object) -> NoReturn:
+        self.__len__()
+
+    def __repr__(self) -> str:
+        return "<omitted>"
+
+
+def decode_branch(transaction: Transaction, body: bytes) -> KeyValueResult:
+    """Decode a transaction's result, and mark the reads that the store has omitted."""
+    branch = decode_answer(body)
+    if not isinstance(branch, Branch):
+        return branch
+    operations = transaction.then if branch.succeeded else transaction.otherwise
+    for position, result in enumerate(branch.results):
+        if not isinstance(result, Found) or result.items or not result.more:
+            continue
+        operation = operations[position]
+        if isinstance(operation, Range) and operation.limit <= 0:  # This read has asked for no items.
+            continue
+        # The store omits every read after the first that exceeds the limit.
+        rest = [
+            replace(each, items=OmittedItems()) if isinstance(each, Found) else each
+            for each in branch.results[position:]
+        ]
+        return replace(branch, results=(*branch.results[:position], *rest))
+    return branch
 
 
 def expect(result: KeyValueResult, kind: type[Result]) -> Result:

@@ -220,7 +220,9 @@ def test_a_transaction_reports_the_reads_that_it_skipped(cluster):
         cluster("kv", "put", f"wide/{number}", "-", input="x" * 800_000)
     reads = [["get", "wide/none"], *(["get", f"wide/{number}"] for number in range(3)), ["ls", "wide/"]]
     lines = cluster("kv", "txn", json.dumps({"then": reads})).stdout.splitlines()
+    results = json.loads(cluster("kv", "txn", json.dumps({"then": reads}), "-o", "json").stdout)["results"]
     cluster("kv", "del", "--prefix", "wide/")
+    assert [results[0], *results[3:]] == [{"items": [], "more": False}, *[{"omitted": True, "more": True}] * 2]
     assert [line for line in lines[1:] if "xxx" not in line] == [
         "there is no key wide/none",
         "left out, because a transaction reads at most 2 MiB: wide/2; read it with kv get",
