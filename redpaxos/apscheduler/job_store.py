@@ -23,7 +23,7 @@ from redpaxos.apscheduler.reservations import Reservations
 from redpaxos.apscheduler.timetable import Stored, Timetable, Value
 from redpaxos.apscheduler.versions import check_private_parts
 from redpaxos.client.shared import Cluster, checked_cluster
-from redpaxos.errors import RejectedError
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.once.decorator import client_for_jobs
 from redpaxos.recipes.exemption import QuotaExemption
 
@@ -56,6 +56,8 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
       its next run time if the trigger is unchanged. A paused job resumes.
     - Time spent waiting for the store does not make a run late, unless no scheduler is working for two seconds. Time
       spent starting a process pool can make a run late.
+    - Runs that become due during an outage start afterwards, if `misfire_grace_time` is APScheduler's default of one
+      second. The outage counts against any other value. A scheduler that has started after the outage drops them.
     - A frozen or disconnected host loses the reserved runs whose `misfire_grace_time` passes. A killed host also loses
       every coroutine that has started.
     - At the cluster's quota, jobs keep running. The only call that raises RejectedError then is one that adds a new job
@@ -185,6 +187,10 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         self._busy.begin()
         try:
             yield
+        except (NotDoneError, OutcomeUnknownError):
+            # The caller has held the scheduler's lock meanwhile, so no poll has noticed the outage.
+            self._reservations.outage.note_failure(self._busy.since)
+            raise
         finally:
             self._busy.end()
 

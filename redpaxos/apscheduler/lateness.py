@@ -5,15 +5,21 @@ than that for a scheduler. Each scheduler therefore tracks how long it has been 
 run's grace time by as long as the run has waited during that period. Time during which no scheduler was polling still
 makes a run late, as it does with any store.
 
+An outage of the cluster counts against a grace time that the program has chosen. It does not count against the default
+of one second, or every outage would lose the runs that become due in it.
+
 A reserved job's `set_at` is the time at which a program scheduled the job's first due run.
 """
 
+import math
 import time
 
 from redpaxos.apscheduler.host import ReservedJob, is_coroutine
 
 _LONGEST_CALL_SECONDS = 30.0
 """A call that takes longer than this means that the process was frozen."""
+_DEFAULT_GRACE_SECONDS = 1
+"""APScheduler's default `misfire_grace_time`."""
 
 
 class Streak:
@@ -36,6 +42,30 @@ class Streak:
         self._ended = time.time()
         if self._ended - self._began > _LONGEST_CALL_SECONDS:
             self.since = self._ended
+
+
+class Outage:
+    """The latest period in which the cluster did not answer this scheduler."""
+
+    def __init__(self) -> None:
+        self._began = math.inf
+        self._ended = -math.inf  # It is infinite while the outage lasts.
+
+    def note_failure(self, waiting_since: float) -> None:
+        """Record that a call has got no answer. A scheduler that has waited since the last outage extends that one."""
+        if waiting_since > self._ended:
+            self._began = waiting_since
+        self._ended = math.inf
+
+    def note_answer(self) -> None:
+        """Record that the cluster answers."""
+        if self._ended == math.inf:
+            self._ended = time.time()
+
+    def extended(self, job: ReservedJob, polling_since: float) -> float:
+        """Return the start of the polling period, which includes the outage if the job has the default grace time."""
+        is_excused = job.misfire_grace_time == _DEFAULT_GRACE_SECONDS and job.run_times[0].timestamp() <= self._ended
+        return min(polling_since, self._began) if is_excused else polling_since
 
 
 def is_missed(job: ReservedJob, polling_since: float) -> bool:

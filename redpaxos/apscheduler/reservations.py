@@ -24,7 +24,7 @@ from apscheduler.triggers.date import DateTrigger
 
 from redpaxos.apscheduler.backlog import Backlog
 from redpaxos.apscheduler.host import ReservedJob, RunState, SchedulerHost
-from redpaxos.apscheduler.lateness import Streak, extend_grace_time, is_missed
+from redpaxos.apscheduler.lateness import Outage, Streak, extend_grace_time, is_missed
 from redpaxos.apscheduler.pace import Pace
 from redpaxos.apscheduler.timetable import BATCH_COUNT, Due, Move, Receipt, Stored, Timetable, Value, text_of
 from redpaxos.errors import RedpaxosError, RejectedError
@@ -62,6 +62,7 @@ class Reservations:
         self._pace = Pace(host)
         # Since when the scheduler has been polling continuously. That time does not make a run late.
         self._polling = Streak(_GAP_SECONDS)
+        self.outage = Outage()
         # The batch that the cluster has neither confirmed nor refused yet.
         self._unconfirmed: tuple[list[_Reservation], Receipt] | None = None
         # The confirmed batch, until each of its jobs has been submitted or released.
@@ -83,6 +84,7 @@ class Reservations:
             self._send()
             if not self._confirmed:
                 self._reserve_batch(now)
+            self.outage.note_answer()
             # Only end() extends the polling period. Waiting for a worker does make runs late, so it does not count.
             if not self._lacks_worker:
                 self._polling.end()
@@ -94,6 +96,7 @@ class Reservations:
             self._abort_poll(POLL_SECONDS)
         except RedpaxosError as error:
             _log.error("no job is started until the cluster answers: %s", error)
+            self.outage.note_failure(self._polling.since)
             self._abort_poll(POLL_SECONDS)
         except Exception:  # The user's connect function may raise any exception.
             _log.exception("the job store failed, retrying in %g s", self._host.retry_seconds)
@@ -120,6 +123,7 @@ class Reservations:
             # The jobs that were due at the last listing have been tried, so only a later run is a reason to wake.
             next_run = self._timetable().next_run(self._backlog.listed_at)
         except Exception:  # It would kill the scheduler's thread. If the error persists, the next poll logs it.
+            self.outage.note_failure(self._polling.since)
             return soon
         if not self._lacks_worker:
             self._polling.end()
@@ -141,7 +145,7 @@ class Reservations:
 
     def _abort_poll(self, retry_seconds: float) -> None:
         """Clean up after a failed poll."""
-        self._polling = Streak(_GAP_SECONDS)  # A cluster outage is a gap in polling, and makes runs late.
+        self._polling = Streak(_GAP_SECONDS)  # A cluster outage is a gap in polling; see Outage.
         self._retry_seconds = retry_seconds
         with suppress(Exception):  # Any scheduler removes leftover picks once they expire.
             self._backlog.clear()
@@ -297,7 +301,7 @@ class Reservations:
             if self._host.is_stopped or not self._host.has_executor(job):
                 continue  # _release_unstarted() releases the job's runs.
             self._polling.end()  # Time spent submitting earlier jobs also counts as polling.
-            extend_grace_time(job, self._polling.since)
+            extend_grace_time(job, self.outage.extended(job, self._polling.since))
             # The scheduler asks the trigger again, and removes the job if there is no next run. `finished` makes the
             # store ignore that removal. This includes a trigger with jitter, which may return no next run the second
             # time, although the reservation has stored one.

@@ -472,6 +472,39 @@ def test_only_time_spent_waiting_for_the_store_is_added_to_the_grace_time(start,
     assert ((now - job.run_times[0]).total_seconds() <= job.misfire_grace_time) == runs
 
 
+@pytest.mark.parametrize("noticed_by", ["get_due_jobs", "get_next_run_time", "lookup_job"])
+def test_an_outage_loses_no_run_that_has_the_default_grace_time(start, now, clock, monkeypatch, noticed_by):
+    def time_out(*arguments, **options):
+        clock.seconds += 10
+        raise NotDoneError("no quorum")
+
+    scheduler, store = start()
+    began = now - 60 * SECOND
+    clock.seconds = began.timestamp() - 100
+    jobs = {"before": (-50, 1), "early": (1, 1), "late": (45, 1), "own limit": (1, 20), "own wide limit": (1, 70)}
+    for name, (seconds, grace) in jobs.items():
+        scheduler.add_job(RUN, run_date=began + seconds * SECOND, misfire_grace_time=grace, id=name)
+    clock.seconds = began.timestamp()
+    calls = {
+        "get_due_jobs": lambda: reserved(store, began),
+        "get_next_run_time": store.get_next_run_time,
+        "lookup_job": lambda: store.lookup_job("early"),
+    }
+    with monkeypatch.context() as away:
+        away.setattr(KeyValueStore, "_ask", time_out)
+        while clock.seconds < now.timestamp():
+            with suppress(NotDoneError):
+                calls[noticed_by]()
+    graces = {}
+    while len(graces) < len(jobs):
+        graces |= {job.id: job.misfire_grace_time for job in store.get_due_jobs(now)}
+    assert {name for name, (seconds, _) in jobs.items() if 60 - seconds <= graces[name]} == {
+        "early",
+        "late",
+        "own wide limit",
+    }
+
+
 def test_the_time_that_a_host_was_frozen_in_a_batch_is_not_added_to_the_grace_time(start, now, clock):
     scheduler, store = start()
     for name in "ab":
