@@ -21,13 +21,14 @@ def test_no_route_shows_the_error_of_a_handler_or_the_arguments_of_a_job(redis_s
     with Cluster(redis_server, tmp_path) as cluster, cluster.client() as client:
         cluster.start_and_settle(client)
         client.kv.put("contact", ADDRESS, timeout=60)
-        client.stream("signup/17").append({"age": ADDRESS}, timeout=60)
+        (entry,) = client.stream("signup/17").append({"age": ADDRESS}, timeout=60)
+        row = json.dumps(["crm", "signup/17", str(entry.revision), "ValueError", "0"])
         consumer = client.consumer("crm")
-        consumer.run(lambda entry: int(entry.value["age"]), attempts=1, follow=False)
+        consumer.run(lambda entry: int(entry.value["age"]), prefix="signup/", attempts=1, follow=False)
 
         def shows_both(node):
             status, text = ask(cluster, node, "/overview")
-            return status == 200 and '"signup/17", "1", "ValueError"' in text and json.dumps("once/…") in text
+            return status == 200 and row in text and json.dumps("once/…") in text
 
         @once(client, key="welcome/{user}", keep=60)
         def welcome(user: str) -> None:
