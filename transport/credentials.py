@@ -200,7 +200,9 @@ class WithLogin:
 
         `user` is the user name in its URL, which is used if the source returns only a password.
         """
-        name = f"the credentials file {self.file}" if self.file else f"the credentials command {self.command[0]}"
+        # The probes show this name, and the command's first word may be a misplaced `PASSWORD=…`.
+        program = self.command[0].partition("=")[0] if self.command else ""
+        name = f"the credentials file {self.file}" if self.file else f"the credentials command {program}"
         read = partial(_read_file, self.file) if self.file else partial(_run_command, self.command, server)
         # Only the first Login for a server is kept, so that all its connections share the credentials.
         return self._logins.setdefault(server, Login(name, partial(_words, name, read, user), is_cheap=bool(self.file)))

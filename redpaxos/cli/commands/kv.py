@@ -318,7 +318,8 @@ def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) ->
     the existing TTL.
 
     Each list has at most 128 entries. A transaction reads at most 2 MiB, and reports the reads that it skipped. Exits
-    with 3 if a condition was false. With -o json, prints the fields succeeded, revision and results.
+    with 3 if a condition was false. With -o json, prints the fields succeeded, revision and results. The
+    result of a skipped read has "omitted": true in place of its items.
     """
     conditions, then, otherwise = _parse(utf8_of(transaction, sys.stdin.buffer, name="TRANSACTION"))
     with cluster.connect() as client:
@@ -541,6 +542,7 @@ def _print_branch(branch: "Branch", operations: "list[Operation]", *, as_json: b
 def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") -> None:
     """Print at least one line for each operation, so that people can match results and operations."""
     from redpaxos.kv import Append, Delete, Deleted, Expiring, Found, KeepTtl, Range, TimeLeft, appended_key
+    from redpaxos.rpc.kv_messages import OmittedItems
 
     # First find the key, or the prefix, that the line names. Expiring and KeepTtl only wrap a write.
     plain = operation.write if isinstance(operation, Expiring | KeepTtl) else operation
@@ -556,9 +558,9 @@ def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") 
             print_line(f"no time to live: {key}")
         case _, TimeLeft(ttl=float(seconds)):
             print_line(f"{seconds:.3f} s left: {key}")
-        case Range(), Found(items=(), more=True):
+        case Range(), Found(items=OmittedItems()):
             print_line(f"left out, {_BEYOND_LIMIT}: the keys that begin with {key}; read them with kv ls")
-        case _, Found(items=(), more=True):
+        case _, Found(items=OmittedItems()):
             print_line(f"left out, {_BEYOND_LIMIT}: {key}; read it with kv get")
         case Range(), Found(items=()):
             print_line(f"no key begins with {key}")
@@ -578,9 +580,15 @@ def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") 
 def _result_record(result: "Written | Deleted | Found") -> dict[str, Any]:
     """Return the result of one transaction operation, for JSON output."""
     from redpaxos.kv import Deleted, Found, TimeLeft
+    from redpaxos.rpc.kv_messages import OmittedItems
 
     if isinstance(result, Found):
-        record: dict[str, Any] = {"items": [_record(item) for item in result.items], "more": result.more}
+        record: dict[str, Any]
+        match result.items:
+            case OmittedItems():
+                record = {"omitted": True, "more": True}
+            case items:
+                record = {"items": [_record(item) for item in items], "more": result.more}
         if isinstance(result, TimeLeft):
             record["ttl"] = None if result.ttl == math.inf else result.ttl  # JSON has no infinity.
         return record
