@@ -25,6 +25,7 @@ class Bench:
         self.log = [Entry(at, at, Ballot(1, "n1"), "", b"0", stream=name) for at, name in enumerate(streams, 1)]
         self.schedule = Schedule(checked_options(follow=True, can_interrupt=False, **given), EPOCH)
         self.now = 0.0
+        self.page_count = len(streams)
         shards = [Shard(1, 7, suspects={}) for _ in range(SHARD_COUNT)]
         for revision, suspect in dict(suspects).items():
             shards[shard_of(streams[revision - 1])].suspects[revision] = suspect
@@ -37,7 +38,8 @@ class Bench:
         schedule.wake(self.now)
         while schedule.needs_read(self.now):
             read = schedule.next_read()
-            schedule.add_read(read, self.log[read.start - 1 : read.end - 1], read.end)
+            end = min(read.end, read.start + self.page_count)
+            schedule.add_read(read, self.log[read.start - 1 : end - 1], end)
         entry = schedule.peek(self.now)
         return entry and schedule.start(entry, self.now)
 
@@ -109,6 +111,19 @@ def test_refused_dead_letters_starve_no_parked_stream_that_is_far_from_theirs():
             bench.schedule.uncommitted_count = 0
     assert retried.count(1000) >= 3
     assert len(retried) <= 30 * 20 + len(bad), "about 20 retries a second may fail"
+
+
+def test_every_parked_entry_is_retried_even_if_pages_end_early():
+    bench = Bench([str(number) for number in range(90)], attempts=1, concurrency=1, retry_parked=1)
+    bench.page_count = 30
+    retried = set()
+    for step in range(1500):
+        bench.now = step / 100
+        if call := bench.start():
+            retried |= {call.entries[0].revision} if call.attempt > 1 else set()
+            bench.schedule.fail(call, KeyError(), bench.now)
+            bench.schedule.changed.clear()
+    assert retried == set(range(1, 91))
 
 
 def test_a_stream_that_exceeds_the_cache_is_passed_and_read_again_in_order(monkeypatch):
