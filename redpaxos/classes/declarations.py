@@ -10,6 +10,7 @@ from contextlib import suppress
 from types import NoneType
 from typing import Annotated, Any, ClassVar, Final, get_args, get_origin, get_type_hints, is_typeddict
 
+from redpaxos.classes.records import hook_of
 from redpaxos.classes.values import describe, is_mutable, is_named_tuple, is_record
 from redpaxos.paxos.errors import ConfigurationError
 
@@ -86,8 +87,9 @@ def require_unambiguous(instance: object) -> None:
     if names:
         advice = "; ".join(f"{', '.join(group)} with {annotation}" for annotation, group in names.items())
         raise AmbiguousClassError(
-            f"an attribute needs an annotation that says whether it is stored. For state, annotate {advice}. For a "
-            "constant or a cache, use ClassVar[...], which always takes its value from the code"
+            f"an attribute needs an annotation that says whether it is stored. For state, annotate {advice}. A "
+            "value that is computed once, such as a random salt, is state too. For a cache, or a constant that the "
+            "code spells out, use ClassVar[...], which always takes its value from the code"
         )
 
 
@@ -103,13 +105,17 @@ def _ambiguities(instance: object) -> Iterator[tuple[str, str]]:
         if (name.isupper() or Final in wrappers) and _STORED not in wrappers:
             yield f"{kind.__name__}.{name}", _stored_version_of(hint)
     for name, value in _unannotated(kind):
-        looks_like_field = type(value) in _INITIAL_TYPES and not name.isupper()
-        if looks_like_field or is_mutable_data(value, kind):
+        if _looks_like_field(name, value) or is_mutable_data(value, kind):
             yield f"{kind.__name__}.{name}", _annotation_for(name)
     for record in record_classes(kind):
         for name, value in _unannotated(record):
-            if is_mutable_data(value, record):
+            # Such a default would hide that a stored record lacks what a later version of the hook derives.
+            if (hook_of(record) and _looks_like_field(name, value)) or is_mutable_data(value, record):
                 yield f"{record.__name__}.{name}", "its type"
+
+
+def _looks_like_field(name: str, value: object) -> bool:
+    return type(value) in _INITIAL_TYPES and not name.isupper()
 
 
 def _unannotated(kind: type) -> list[tuple[str, object]]:

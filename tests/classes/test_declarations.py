@@ -98,6 +98,16 @@ def test_a_mutable_attribute_of_a_record_class_needs_an_annotation(hint):
     assert "Row.tags with its type" in refusal(f"held: {hint} | None = None", types)
 
 
+def test_a_default_that_could_hide_a_derived_attribute_needs_an_annotation():
+    types = """
+        @dataclass
+        class Row:
+            total = 0
+            def __post_init__(self): self.total = 1
+        """
+    assert "Row.total with its type" in refusal("held: Row | None = None", types)
+
+
 def test_only_fields_need_annotations_that_can_be_resolved():
     with pytest.raises(ConfigurationError, match="Missing"):
         Deploy("total: 'list[Missing]' = []")
