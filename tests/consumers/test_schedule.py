@@ -12,7 +12,7 @@ from redpaxos.consumers.backlog import State
 from redpaxos.consumers.job import checked_options
 from redpaxos.consumers.schedule import Schedule
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard, Straggler, Suspect, shard_of
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Failure, Record, Shard, Straggler, Suspect, shard_of
 from redpaxos.paxos.values import ERASED, Entry
 
 EPOCH = 1000.0
@@ -25,7 +25,6 @@ class Bench:
         self.log = [Entry(at, at, Ballot(1, "n1"), "", b"0", stream=name) for at, name in enumerate(streams, 1)]
         self.schedule = Schedule(checked_options(follow=True, can_interrupt=False, **given), EPOCH)
         self.now = 0.0
-        self.page_count = len(streams)
         shards = [Shard(1, 7, suspects={}) for _ in range(SHARD_COUNT)]
         for revision, suspect in dict(suspects).items():
             shards[shard_of(streams[revision - 1])].suspects[revision] = suspect
@@ -38,8 +37,7 @@ class Bench:
         schedule.wake(self.now)
         while schedule.needs_read(self.now):
             read = schedule.next_read()
-            end = min(read.end, read.start + self.page_count)
-            schedule.add_read(read, self.log[read.start - 1 : end - 1], end)
+            schedule.add_read(read, self.log[read.start - 1 : read.end - 1], read.end)
         entry = schedule.peek(self.now)
         return entry and schedule.start(entry, self.now)
 
@@ -113,17 +111,15 @@ def test_refused_dead_letters_starve_no_parked_stream_that_is_far_from_theirs():
     assert len(retried) <= 30 * 20 + len(bad), "about 20 retries a second may fail"
 
 
-def test_every_parked_entry_is_retried_even_if_pages_end_early():
-    bench = Bench([str(number) for number in range(90)], attempts=1, concurrency=1, retry_parked=1)
-    bench.page_count = 30
-    retried = set()
-    for step in range(1500):
-        bench.now = step / 100
-        if call := bench.start():
-            retried |= {call.entries[0].revision} if call.attempt > 1 else set()
-            bench.schedule.fail(call, KeyError(), bench.now)
-            bench.schedule.changed.clear()
-    assert retried == set(range(1, 91))
+def test_the_parked_entry_with_the_fewest_failures_is_retried_even_if_its_page_ends_early():
+    bench = Bench("abc")
+    schedule = bench.schedule
+    schedule.fresh.entries.clear()
+    for name, revision, count in ("a", 1, 20), ("c", 3, 1):
+        schedule.restore(name, Straggler(revision, revision, 1, Failure(count, "KeyError")), 0, has_key=True)
+    read = schedule.next_read()
+    schedule.add_read(read, [bench.log[read.start - 1]], read.start + 1)
+    assert schedule.peek(0).stream == "c"
 
 
 def test_a_stream_that_exceeds_the_cache_is_passed_and_read_again_in_order(monkeypatch):
