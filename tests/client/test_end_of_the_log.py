@@ -3,9 +3,11 @@
 import asyncio
 import itertools
 import math
+import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from datetime import timedelta
+from types import SimpleNamespace
 
 import pytest
 from click.testing import CliRunner
@@ -282,6 +284,38 @@ def test_followers_outlast_the_loss_of_the_quorum(follow, monkeypatch, caplog):
         nodes.start("n2")
         client.stream("ann").append("after")
         assert [each.result(60).value for each in waiting] == ["after", "before"]
+
+
+@pytest.mark.parametrize("follow", FOLLOWERS.values(), ids=FOLLOWERS)
+@pytest.mark.slow
+def test_a_follower_that_has_waited_for_a_quorum_has_its_whole_timeout_to_find_another_node(follow, monkeypatch):
+    """During the first wait, which uses up the timeout, the sole survivor stops and another node starts."""
+    for name in ("log_reader.QUIET_SECONDS", "selection_reader.QUIET_SECONDS"):
+        monkeypatch.setattr(f"redpaxos.rpc.{name}", 0.05)
+    waits = []
+    clock = SimpleNamespace(monotonic=lambda: time.monotonic() + 60 * bool(waits))
+    monkeypatch.setattr("redpaxos.rpc.futures.time", clock)
+
+    def find_no_quorum(*_, **__):
+        if not waits:
+            nodes.stop("n1")
+            nodes.start("n2")
+        waits.append(None)
+
+    monkeypatch.setattr(LogReader, "reconfirmed", find_no_quorum)
+    with ThreadPoolExecutor() as pool, LocalCluster("memory") as nodes, nodes.connect(timeout=60) as client:
+        client.stream("ann").append("before")
+        followed = follow(client)
+        assert next(followed).value == "before"
+        eventually(lambda: client.end_revision(node="n1") == client.end_revision(node="n2") == 2)
+        nodes.stop("n2")
+        nodes.stop("n3")
+        thread_of(client).engine.reads.prefer("n1")
+        waiting = pool.submit(next, followed)
+        eventually(lambda: len(waits) > 1 or waiting.done(), 60)
+        nodes.start("n1")
+        client.stream("ann").append("after")
+        assert waiting.result(60).value == "after"
 
 
 def test_a_sole_survivor_lists_no_decrees_and_says_that_its_members_are_unconfirmed(survivor):
