@@ -8,6 +8,8 @@ from concurrent.futures import ThreadPoolExecutor
 from datetime import timedelta
 
 import pytest
+from msgspec import defstruct
+from msgspec.structs import astuple
 
 import redpaxos.asyncio
 from redpaxos.asyncio.bridge import AsyncItems
@@ -90,6 +92,26 @@ def test_a_long_read_requests_one_page_early_and_still_reports_a_trim(client, se
     eventually(lambda: LogReader(thread_of(client)).first_revision(node="n1", timeout=60) == 6)
     with pytest.raises(TrimmedError):
         list(entries)
+
+
+@pytest.mark.parametrize("read", ["log", "slots"])
+def test_a_follower_releases_its_first_page(client, monkeypatch, read):
+    pages = []
+    confirmed = LogReader.confirmed
+
+    def observed(*arguments):
+        page = confirmed(*arguments)
+        copy = defstruct("Observed", [], bases=(type(page),), gc=True, weakref=True)(*astuple(page))
+        pages.append(weakref.ref(copy))
+        return copy
+
+    monkeypatch.setattr(LogReader, "confirmed", observed)
+    followed = getattr(client, read)(follow=True)
+    next(followed)
+    slot = client.propose("later").slot
+    while next(followed).slot < slot:
+        pass
+    eventually(lambda: pages[0]() is None)
 
 
 def test_idle_followers_send_one_request_together_and_survive_restarts(nodes, client, sent, pool):
