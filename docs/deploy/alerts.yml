@@ -118,8 +118,14 @@ groups:
         for: 1m
         labels: {severity: warning}
         annotations: {summary: "A worker of {{ $labels.instance }} is stuck, and its log says where. Restart it."}
+      # A node that is catching up sees old due times, so the lowest figure counts.
+      - alert: RedpaxosDelaysOverdue
+        expr: min by (job) (redpaxos_delayed_overdue_seconds) > 60
+        for: 1m
+        labels: {severity: warning}
+        annotations: {summary: "A delayed value is overdue by {{ $value | humanizeDuration }}. Check that the cluster commits writes, and see `redpaxos log delayed`."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|actor_slow|log_stalled|store_damaged|consumer_parked|consumer_blocked|worker_stuck"} == 1
+        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|actor_slow|log_stalled|store_damaged|consumer_parked|consumer_blocked|worker_stuck|delays_overdue"} == 1
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports the warning {{ $labels.kind }}. See its log for the remedy."}

@@ -31,6 +31,7 @@ class Address(Struct, frozen=True, gc=False):
     decree: str = ""
     reply: str = ""
     read: int | None = None
+    cancel: str = ""
 
 
 class _Fields(Struct, gc=False):
@@ -39,6 +40,7 @@ class _Fields(Struct, gc=False):
     reply: Raw = _ABSENT
     read: Raw = _ABSENT
     lookup: Raw = _ABSENT
+    cancel: Raw = _ABSENT
 
 
 _decoder = msgspec.json.Decoder(_Fields)
@@ -56,6 +58,7 @@ def address_of(payload: bytes) -> Address:
         _decoded(fields.decree, str) or "",
         reply if REPLY_NAME.fullmatch(reply) else "",
         _decoded(fields.read, int),
+        _decoded(fields.cancel, str) or "",
     )
 
 

@@ -10,6 +10,8 @@ text that was proposed. With `"reply"`, the response is also published to a chan
 A proposal for the log may have `"values": […]` instead of a value, and the conditions `"if_last_revision"` and
 `"after"`. It may name a `"stream"` with the condition `"if_version"`, or several streams in `"appends"`. Any of these
 makes it an `Append`. Any proposal for the log may have `"headers"`.
+
+A proposal with `"delay_ms"` or `"at"` is appended later, unless `{"cancel": "…"}` prevents that (requests/delays.py).
 """
 
 PROPOSE = "propose"

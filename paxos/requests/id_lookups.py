@@ -8,20 +8,27 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.effects import Effects, sending
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.kv.delays import Status
 from redpaxos.paxos.machines.kv.hidden import IMPORT_PREFIX, RECORD_PREFIX
 from redpaxos.paxos.machines.kv.messages import Found, Get, decode_result, encode
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.messages.log import IdPosition, LookUpId
+from redpaxos.paxos.messages.log import IdPosition, LookUpId, WaitingId
+from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.storage.reader import StoreReader
 
 
-def position_of(request: LookUpId, store_reader: StoreReader) -> IdPosition:
-    """Return the response to a lookup."""
+def position_of(request: LookUpId, store_reader: StoreReader, replica: Replica | None = None) -> IdPosition:
+    """Return the response to a lookup. With a replica, it covers delayed proposals."""
     horizon = store_reader.horizon(LOG)
-    revision = store_reader.revision_of(LOG, request.id) or 0
+    # The replica may have forgotten a delayed value whose entry is not in the store yet.
+    revision = replica.appender.revision_of(request.id) if replica else store_reader.revision_of(LOG, request.id) or 0
     # Stores remove expired ids at different times, and all of them must give the same response.
-    is_in_use = revision >= horizon.first_id_revision
-    return IdPosition(request.number, revision if is_in_use else 0, horizon.first_revision, horizon.first_id_revision)
+    if revision >= horizon.first_id_revision:
+        return IdPosition(request.number, revision, horizon.first_revision, horizon.first_id_revision)
+    ticket = replica.executor.delays.ticket(request.id) if replica else None
+    if ticket and ticket.status in (Status.WAITING, Status.RELEASED):
+        return WaitingId(request.number, 0, horizon.first_revision, horizon.first_id_revision, due=ticket.due)
+    return IdPosition(request.number, 0, horizon.first_revision, horizon.first_id_revision)
 
 
 class IdLookupHandler:
@@ -29,13 +36,16 @@ class IdLookupHandler:
 
     handles = (LookUpId,)
 
-    def __init__(self, store_reader: StoreReader, key_value: KeyValue | None = None) -> None:
+    def __init__(
+        self, store_reader: StoreReader, key_value: KeyValue | None = None, replica: Replica | None = None
+    ) -> None:
+        self._replica = replica
         self._key_value = key_value or KeyValue()
         self._store_reader = store_reader
 
     def handle(self, source: str, message: LookUpId) -> Effects:
         """Send the id's position."""
-        position = position_of(message, self._store_reader)
+        position = position_of(message, self._store_reader, self._replica)
         return sending(source, replace(position, is_producer=not position.revision and self._is_producer(message.id)))
 
     def _is_producer(self, name: str) -> bool:

@@ -18,8 +18,9 @@ class Lookup(PartlyCompared, frozen=True, repr_omit_defaults=True):
     >>> cluster.lookup("order-8").status
     'absent'
 
-    - `status` is "committed", "absent" or "absent_or_expired". The last one replaces "absent" once the cluster has
-      forgotten any id: the id may then have belonged to an entry below `first_id_revision`.
+    - `status` is "committed", "waiting", "absent" or "absent_or_expired". The last one replaces "absent" once the
+      cluster has forgotten any id: the id may then have belonged to an entry below `first_id_revision`. A delayed
+      proposal is "waiting" until it is committed or cancelled.
     - `revision` is that of the id's entry, or of the first entry of its batch. It is None unless the id is committed.
     - `trimmed` is whether that entry's value has been deleted.
     - `is_producer` is whether the id is absent because it names a producer or an import, whose entries have other ids.

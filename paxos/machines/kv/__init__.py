@@ -8,7 +8,8 @@ quota           limits the size of the state and of the hidden records, and reje
 usage           counts keys and bytes by prefix
 items           each key's item and each session's keys; frees the memory of large deletions incrementally
 keys            the sorted index of all keys
-hidden          leaves the records of producers and consumers out of ranges, watches and prefix deletions
+hidden          leaves records and delayed values out of ranges, watches and prefix deletions
+delays          the stored values of delayed proposals
 consumers       the stored state of named consumers, which retention and metrics read
 old_consumers   that state as releases before 15 stored it, and its conversion
 stored_consumers  decodes a consumer's keys, in either form

@@ -4,7 +4,7 @@ from redpaxos.admin.backup.file import Header
 from redpaxos.admin.backup.source import Source
 from redpaxos.client import Client
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX, RECORD_PREFIX
+from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX, DELAY_PREFIX, RECORD_PREFIX
 from redpaxos.paxos.machines.kv.stored_consumers import consumers_in
 
 
@@ -21,9 +21,11 @@ def require_blank(client: Client, cluster: Source, header: Header, timeout: floa
     stored = consumers_in(client.kv.items(CONSUMER_PREFIX, timeout=timeout)) if has_only_hidden_keys else ()
     consumers = [f"consumer {each.name!r}" for each in stored]
     has_producers = has_only_hidden_keys and has_keys(RECORD_PREFIX)
+    has_delays = has_only_hidden_keys and has_keys(DELAY_PREFIX)
     found = {
         "another backup": moment.restoration,
-        "keys": moment.key_count and not (consumers or has_producers),
+        "keys": moment.key_count and not (consumers or has_producers or has_delays),
+        "delayed proposals": has_delays,
         "records of producers or imports": has_producers,
         "log entries": moment.end_revision - 1,  # Revisions are counted from 1.
         # Only a backup that contains state machines could overwrite those of the cluster.

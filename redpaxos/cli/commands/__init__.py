@@ -7,6 +7,7 @@ propose   `propose` and `decide`
 consumer  runs a command for each entry of the log, and manages named consumers
 decree    lists and forgets decrees
 log       prints, follows and trims the log
+delayed   `log delayed`, `log cancel`, and the options of a delayed proposal
 erase     `log erase`
 wipe      `log wipe`
 streams   `log streams` and `log import`

@@ -1,0 +1,88 @@
+"""`redpaxos log delayed` and `redpaxos log cancel`, and the options and output of a delayed `redpaxos propose`."""
+
+from contextlib import suppress
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+import click
+
+from redpaxos.cli.commands import client_options
+from redpaxos.cli.exit_codes import ExitCode
+from redpaxos.cli.options import Cluster, Command, Name, Seconds
+from redpaxos.cli.output import print_json, print_result, print_value
+from redpaxos.cli.repeated import CheckedCommand
+
+if TYPE_CHECKING:
+    from redpaxos.client.delays import Delayed
+
+
+def _parse_time(context: click.Context, parameter: click.Parameter, text: str | None) -> datetime | None:
+    if text is None:
+        return None
+    with suppress(ValueError):
+        if (time := datetime.fromisoformat(text)).tzinfo:
+            return time
+    raise click.BadParameter(f"{text!r} is not a time with a zone, such as 2030-01-31T09:00:00Z")
+
+
+def delay_options(command: Command) -> Command:
+    """Add the options that the command gets as `delay` and `at`."""
+    delay = click.option("--delay", type=Seconds(may_be_zero=True), help="Append VALUE after this time, such as 1h30m.")
+    at = click.option("--at", callback=_parse_time, metavar="TIME", help="Append VALUE at this time, with its zone.")
+    return delay(at(command))
+
+
+def _time_text(time: datetime) -> str:
+    return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
+
+
+def print_delayed(delayed: "Delayed", *, as_json: bool) -> ExitCode:
+    """Print the state of a delayed proposal as the JSON channel has it, and return the exit code."""
+    from redpaxos.decisions import EPOCH, MILLISECOND
+
+    due = {"due": (delayed.due - EPOCH) // MILLISECOND} if delayed.due else {}
+    text = f"id {delayed.id!r} is {delayed.status}" + (f" until {_time_text(delayed.due)}" if delayed.due else "")
+    print_result({"id": delayed.id, "status": delayed.status, **due}, text, as_json=as_json)
+    return ExitCode.NO if delayed.status == "cancelled" else ExitCode.DONE
+
+
+@click.command(cls=CheckedCommand)
+@client_options()
+def delayed(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
+    """List the values that wait to be appended.
+
+    Prints them in the order of their due times. With -o json, prints the fields id, due (in Unix milliseconds) and
+    value, and also stream and headers if the value has them.
+    """
+    from msgspec import Raw
+
+    from redpaxos.client.delays import waiting_values
+    from redpaxos.decisions import to_datetime
+    from redpaxos.paxos.headers import split
+
+    with cluster.connect() as client:
+        for due, request_id, held in waiting_values(client.kv, timeout):
+            headers, value = split(held.value)
+            if as_json:
+                record = {"id": request_id, "due": due, "value": Raw(value)}
+                record |= {"stream": held.stream} if held.stream else {}
+                print_json(record | ({"headers": Raw(headers)} if headers else {}))
+            else:
+                notes = f"id {request_id}" + (f"  stream {held.stream}" if held.stream else "")
+                print_value((f"{_time_text(to_datetime(due))}  ", "cyan"), value.decode(), notes)
+
+
+@click.command(cls=CheckedCommand)
+@click.argument("request_id", metavar="ID", type=Name(may_be_empty=False))
+@client_options()
+def cancel(*, request_id: str, cluster: Cluster, timeout: float, as_json: bool) -> ExitCode:
+    """Cancel a delayed proposal.
+
+    Exits with 0 if its value is never appended, and with 3 if the ID is in the log or unknown. With -o json, prints the
+    fields id and cancelled.
+    """
+    with cluster.connect() as client:
+        is_cancelled = client.cancel(request_id, timeout=timeout)
+    text = "is cancelled" if is_cancelled else "does not wait: it is in the log, or unknown"
+    print_result({"id": request_id, "cancelled": is_cancelled}, f"id {request_id!r} {text}", as_json=as_json)
+    return ExitCode.DONE if is_cancelled else ExitCode.NO
