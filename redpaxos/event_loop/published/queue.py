@@ -204,4 +204,4 @@ def _may_have_read(text: bytes) -> bool:
 
 
 def _address_bytes(address: Address) -> int:
-    return _REQUEST_BYTES + len(address.id) + len(address.decree) + len(address.reply)
+    return _REQUEST_BYTES + len(address.id) + len(address.decree) + len(address.reply) + len(address.cancel)
