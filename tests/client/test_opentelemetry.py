@@ -173,3 +173,15 @@ import redpaxos.opentelemetry
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=False)
     assert "line 7" in done.stderr
     assert done.stderr.endswith("pip install opentelemetry-api\n")
+
+
+def test_a_delayed_value_keeps_the_context_of_its_proposal(tracing):
+    with LocalCluster("memory", members=["n1"]) as nodes:
+        client = nodes.connect(timeout=60)
+        with tracing.request() as request:
+            client.propose("tea", id="tea", delay=0.05)
+        entry = next(client.log(follow=True))
+        assert f"{request.get_span_context().trace_id:032x}" in entry.headers["traceparent"]
+        with pytest.raises(redpaxos.RejectedError):
+            client.propose("x" * 2_000_000, delay=1)
+        assert not tracing.spans("send")[-1].status.is_ok

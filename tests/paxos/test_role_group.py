@@ -34,6 +34,7 @@ from redpaxos.paxos.replica.upgrade import ClusterUpgrade
 from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource, VoteSource
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.requests.decrees import DecreeHandler, DecreeLister
+from redpaxos.paxos.requests.delays import DelayHandler
 from redpaxos.paxos.requests.erasing import EraseHandler
 from redpaxos.paxos.requests.id_lookups import IdLookupHandler
 from redpaxos.paxos.requests.json_reads import JsonReadHandler
@@ -189,6 +190,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
         Candidate,
         JsonAnnouncer,
         CommandHandler,
+        DelayHandler,
         RestoreGate,
         WatchTrigger,
         QueryHandler,

@@ -243,3 +243,32 @@ def test_after_all_clocks_have_stepped_a_leader_polls_and_then_proposes_their_ti
     assert list(map(type, receive(request, "c") + receive(reading(), "a1"))) == [Probe]
     accepts = [message for message in receive(reading(), "a2") if isinstance(message, Accept)]
     assert {decode_batch(accept.value).time for accept in accepts} == {START + YEAR}
+
+
+@pytest.mark.parametrize(
+    ("own", "errors", "expected"),
+    [
+        (0, (0, 0, YEAR), 0),
+        (YEAR, (YEAR, 0, 0), 0),
+        (-YEAR, (-YEAR, 0, None), 0),
+        (0, (0, YEAR, None), YEAR),
+        (-YEAR, (-YEAR, 0), -YEAR),
+    ],
+)
+def test_a_delay_starts_at_the_later_time_when_in_doubt(own, errors, expected):
+    node = Node(own, MEMBERS[: len(errors)])
+    node.probe(*errors)
+    assert node.clock.start_of_delay() == START + node.time.milliseconds + expected
+
+
+def test_a_delay_does_not_start_at_a_clock_that_alone_was_set_back():
+    node = Node()
+    node.probe(0, 0, 0)
+    node.wait(10)
+    node.set_clock(-YEAR)
+    assert node.clock.start_of_delay() is None
+    for member in MEMBERS:
+        node.receive(member, 5, START + 5)
+    assert node.clock.start_of_delay() is None
+    node.probe(-YEAR, 0, 0)
+    assert node.clock.start_of_delay() == START + node.time.milliseconds

@@ -1,11 +1,12 @@
 """What mypy must know about the actors. Each `type: ignore` marks a mistake, and is an error unless mypy finds it."""
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Any, assert_type
 
 import pykka
 
-from redpaxos import Decision
+import redpaxos.asyncio
+from redpaxos import Client, Decision, Delayed
 from redpaxos.actors import Acceptor, Learner, Message, Proposer
 from redpaxos.testing import LocalNetwork
 
@@ -57,3 +58,20 @@ def mistakes(network: LocalNetwork) -> None:
     Acceptor.start(network, 1, [1]).propose("blue")  # type: ignore[attr-defined]
     Learner.start(network, 1, [1]).value(timeout="1")  # type: ignore[arg-type]
     network.chosne()  # type: ignore[attr-defined]
+
+
+async def delays(proposer: Proposer, client: Client, tasks: redpaxos.asyncio.Client, at: datetime) -> None:
+    assert_type(proposer.append("tea", stream="orders", delay=5), Delayed)
+    assert_type(proposer.append("tea", id="7", at=at), Delayed)
+    assert_type(proposer.cancel("7"), bool)
+    assert_type(client.propose("tea", stream="orders", if_version=0, timeout=5), Decision)
+    assert_type(client.propose("tea", delay=None), Decision)
+    assert_type(client.propose("tea", delay=timedelta(days=1), headers={"a": "b"}), Delayed)
+    assert_type(client.propose("tea", at=at).due, datetime | None)
+    assert_type(await tasks.propose("tea", if_last_revision=0), Decision)
+    assert_type(await tasks.propose("tea", delay=0.5), Delayed)
+    assert_type(await tasks.propose("tea", at=at), Delayed)
+    assert_type(await tasks.cancel("7"), bool)
+    client.propose("tea", delay=5, at=at)  # type: ignore[call-overload]
+    client.propose("tea", delay=5, if_last_revision=0)  # type: ignore[call-overload]
+    await tasks.propose("tea", at=1_800_000_000)  # type: ignore[call-overload]

@@ -14,6 +14,7 @@ from tests.recipes.simulation import run as run_recipe
 from tests.simulation.answers import run_takeovers
 from tests.simulation.bottlenecks import run_bottleneck
 from tests.simulation.classes.running import run as run_classes
+from tests.simulation.delays import run_delays
 from tests.simulation.directed import backups, clocks, erasures, producers, restores
 from tests.simulation.erasures.running import run as run_erasures
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
@@ -112,6 +113,7 @@ FEATURES = {
     "clocks": Feature(
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)
     ),
+    "delays": Feature(run_delays, ("paxos.requests.delays", "paxos.requests.id_lookups", "paxos.machines.kv.delays")),
     "erasures": Feature(run_erasures, ("paxos.", "actors.cycles.wipe_driver", "actors.storage.", "client.")),
     "handovers": Feature(
         run_handover, ("paxos.requests.anonymous_copies", "paxos.requests.marks", "paxos.election.leadership_transfer")
