@@ -10,7 +10,16 @@ from redpaxos.paxos.machines.kv.delays import Advance, Held, Hold, Status
 from redpaxos.paxos.machines.kv.hidden import DELAY_PREFIX
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, Restore, encode
 from redpaxos.paxos.messages.local import DelayDropped, Deposed, Expired, Following, Propose
-from redpaxos.paxos.messages.log import Delay, DelayStatus, EraseEntries, IdPosition, LookUpId, ReadSlots, WaitingId
+from redpaxos.paxos.messages.log import (
+    END_DUE,
+    Delay,
+    DelayStatus,
+    EraseEntries,
+    IdPosition,
+    LookUpId,
+    ReadSlots,
+    WaitingId,
+)
 from redpaxos.paxos.messages.wire import Call, Decided, Heartbeat, ResultKind, Results
 from redpaxos.paxos.requests.delays import SWEEP
 from redpaxos.paxos.slots.batch import commands_in, decode_batch, encode_batch
@@ -227,6 +236,7 @@ def test_a_client_gets_the_states_and_refusals(leader):
         return answer
 
     assert ask("a", b"1", milliseconds=5) == DelayStatus(7, "waiting", NOW + 5)
+    assert ask("far", b"1", milliseconds=2**61).due == END_DUE
     assert ask("a", b"2").reason == "another value or stream waits under the id 'a'"
     assert ask("a", b"{").reason.startswith("unknown: ")
     assert "not JSON" in ask("b", b"{").reason
