@@ -13,7 +13,7 @@ MUTANTS = (
     Mutant(
         "a replica executes an id twice",
         "Appender.append",
-        "command.id and self._revision_of(command.id) >= first_id_revision",
+        "command.id and self.revision_of(command.id) >= first_id_revision",
         "False",
         "a command with an id is executed once",
         SCRIPT + "a_command_through_two_leaders_executes_once]",
@@ -21,7 +21,7 @@ MUTANTS = (
     ),
     Mutant(
         "a replica forgets what it executed in this drain",
-        "Appender._revision_of",
+        "Appender.revision_of",
         "self.unwritten.get(command_id)",
         "None",
         "a command with an id is executed once",
