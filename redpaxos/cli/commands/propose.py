@@ -4,11 +4,13 @@ import secrets
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
+from datetime import datetime
 from typing import Any
 
 import click
 
 from redpaxos.cli.commands import client_options
+from redpaxos.cli.commands.delayed import check_delay_options, delay_options, print_delayed
 from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.input import value_of
 from redpaxos.cli.options import Cluster, FilePath, Name, StreamName
@@ -72,6 +74,7 @@ def _parse_headers(context: click.Context, parameter: click.Parameter, texts: tu
     metavar="NAME=VALUE",
     help="Store this header beside the value, or beside each line. May be repeated.",
 )
+@delay_options
 @_id_option
 @_string_option
 @client_options()
@@ -83,6 +86,8 @@ def propose(
     if_version: int | None,
     if_last_revision: int | None,
     headers: dict[str, str] | None,
+    delay: float | None,
+    at: datetime | None,
     request_id: str | None,
     as_string: bool,
     cluster: Cluster,
@@ -96,6 +101,7 @@ def propose(
       redpaxos propose '{"order": 42}' --id order-42
       redpaxos propose '{"amount": 5}' --stream account/ann --if-version 0
       redpaxos propose --lines orders.jsonl
+      redpaxos propose '{"remind": 42}' --id remind-42 --delay 3d
 
     Valid JSON is sent unchanged, and other text as a string: 42 is a number, while '"42"' and hello are strings. Use -
     to read VALUE from standard input, and put -- before a value that starts with a dash.
@@ -107,6 +113,9 @@ def propose(
     conflict with --if-version or --if-last-revision also exits with 3. Exits with 4 if nothing was appended, and with 5
     if the outcome is unknown. With -o json, prints the fields group, slot, revision, id, value, ballot, time and mine,
     and for a stream also stream and version. An entry with headers has the field headers.
+
+    With --delay or --at, the cluster appends the value later; see `log delayed` and `log cancel`. Exits with 3 if the
+    ID is cancelled. With -o json, prints the fields id and status, and while the value waits also due.
 
     --lines appends one JSON value for each line, in order, and ignores blank lines. Repeat the command to resume: it
     skips the lines that were imported with the same --id, which defaults to the file's name, and exits with 3 if one of
@@ -124,6 +133,7 @@ def propose(
     """
     from redpaxos.paxos.groups import LOG
 
+    check_delay_options(delay, at, lines=lines, if_version=if_version, if_last_revision=if_last_revision)
     if stream is None and if_version is not None:
         raise click.UsageError("--if-version needs --stream")
     if stream is not None and if_last_revision is not None:
@@ -154,6 +164,9 @@ def propose(
         options["headers"] = headers
     code = ExitCode.DONE
     with cluster.connect() as client, _repeatable(request_id):
+        if delay is not None or at is not None:
+            options |= {"delay": delay, "at": at}
+            return print_delayed(client.propose(proposal, stream=stream, **options), as_json=as_json)
         try:
             if stream is None:
                 decision = client.propose(proposal, if_last_revision=if_last_revision, **options)
