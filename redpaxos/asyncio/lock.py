@@ -160,7 +160,7 @@ class Lock(AsyncWrapper[locks.Lock]):
             await cluster.kv.txn([lock.guard], [Put("invoice/7", b"paid")])
     """
 
-    acquire = _CallersMethod(locks.Lock.acquire)  # type: ignore[arg-type] # `**unknown` never has a `self`.
+    acquire = _CallersMethod(locks.Lock.acquire)
     holds = _CallersMethod(locks.Lock.holds)
     owned = _CallersMethod(locks.Lock.owned)
     locked = AsyncMethod(locks.Lock.locked)

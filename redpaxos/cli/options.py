@@ -281,6 +281,15 @@ def quieten_transport() -> None:
     logging.getLogger("redpaxos.transport").addHandler(logging.NullHandler())
 
 
+class Subcommand(click.Command):
+    """A command whose help explains DURATION, if it takes one."""
+
+    def __init__(self, *args: Any, **attributes: Any) -> None:
+        super().__init__(*args, **attributes)
+        if self.epilog is None and any(isinstance(parameter.type, Seconds) for parameter in self.params):
+            self.epilog = f"A DURATION is a number of seconds, or has units: {DURATION_EXAMPLES}."
+
+
 def env_option(*names: str, **attributes: Any) -> Callable[[Command], Command]:
     """Declare an option with an environment variable, such as REDPAXOS_DATA_DIR for --data-dir.
 

@@ -8,9 +8,8 @@ from redpaxos.cli import foreground
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.commands.node import gathered_options, node_options
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, Seconds, Text, checked_code_path, env_option
+from redpaxos.cli.options import Cluster, Seconds, Subcommand, Text, checked_code_path, env_option
 from redpaxos.cli.output import print_result
-from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.support.imports import collector_paused
 
 _ROLES = ("acceptor", "proposer", "learner")
@@ -30,7 +29,7 @@ def actor() -> None:
     """Run one Pykka actor: a proposer, acceptor or learner."""
 
 
-@actor.command(cls=CheckedCommand)
+@actor.command(cls=Subcommand)
 @click.argument("kind", callback=_class_path, shell_complete=click.Choice(_ROLES).shell_complete)
 @node_options(roles_help="Roles that KIND may have. The actor plays only the role of its KIND.")
 @env_option(
@@ -87,7 +86,7 @@ def run(
     return ExitCode.DONE
 
 
-@actor.command(cls=CheckedCommand)
+@actor.command(cls=Subcommand)
 @click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
 @client_options()
 def retire(*, names: tuple[str, ...], cluster: Cluster, timeout: float, as_json: bool) -> None:

@@ -3,9 +3,8 @@
 import click
 
 from redpaxos.cli.commands import client_options
-from redpaxos.cli.options import Cluster, Text
+from redpaxos.cli.options import Cluster, Subcommand, Text
 from redpaxos.cli.output import print_result
-from redpaxos.cli.repeated import CheckedCommand
 
 
 @click.group()
@@ -16,7 +15,7 @@ def decree() -> None:
     """
 
 
-@decree.command("list", cls=CheckedCommand)
+@decree.command("list", cls=Subcommand)
 @click.argument("prefix", type=Text(), default="")
 @click.option("--forgotten", is_flag=True, help="List forgotten decrees instead.")
 @client_options()
@@ -31,7 +30,7 @@ def list_names(*, prefix: str, forgotten: bool, cluster: Cluster, timeout: float
             print_result({"name": name, "forgotten": forgotten}, name, as_json=as_json)
 
 
-@decree.command(cls=CheckedCommand)
+@decree.command(cls=Subcommand)
 @click.argument("name", type=Text())
 @click.option("--prefix", is_flag=True, help="Forget every decided decree whose name starts with NAME.")
 @client_options()

@@ -8,9 +8,8 @@ import click
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode
-from redpaxos.cli.options import Cluster, Command, Name, Seconds
+from redpaxos.cli.options import Cluster, Command, Name, Seconds, Subcommand
 from redpaxos.cli.output import print_json, print_result, print_value
-from redpaxos.cli.repeated import CheckedCommand
 
 if TYPE_CHECKING:
     from redpaxos.client.delays import Delayed
@@ -54,7 +53,7 @@ def print_delayed(delayed: "Delayed", *, as_json: bool) -> ExitCode:
     return ExitCode.NO if delayed.status == "cancelled" else ExitCode.DONE
 
 
-@click.command(cls=CheckedCommand)
+@click.command(cls=Subcommand)
 @client_options()
 def delayed(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """List the values that wait to be appended.
@@ -80,7 +79,7 @@ def delayed(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
                 print_value((f"{_time_text(to_datetime(due))}  ", "cyan"), value.decode(), notes)
 
 
-@click.command(cls=CheckedCommand)
+@click.command(cls=Subcommand)
 @click.argument("request_id", metavar="ID", type=Name(may_be_empty=False))
 @client_options()
 def cancel(*, request_id: str, cluster: Cluster, timeout: float, as_json: bool) -> ExitCode:

@@ -9,16 +9,15 @@ from typing import TYPE_CHECKING
 import click
 
 from redpaxos.cli.commands import client_options
-from redpaxos.cli.options import Cluster, Name, Seconds, Text
+from redpaxos.cli.options import Cluster, Name, Seconds, Subcommand, Text
 from redpaxos.cli.output import print_result
-from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import LockLostError
 
 if TYPE_CHECKING:
     from redpaxos.locks import Claim
 
 
-@click.command(cls=CheckedCommand)
+@click.command(cls=Subcommand)
 @click.argument("name", type=Name(may_be_empty=False))
 @click.argument("holder", type=Text(may_be_empty=False), required=False)
 @click.option("-l", "--listen", is_flag=True, help="Print the current leader and each change, instead of campaigning.")

@@ -17,6 +17,7 @@ from redpaxos.cli.options import (
     Cluster,
     Position,
     Seconds,
+    Subcommand,
     Text,
     connect_timeout_option,
     output_option,
@@ -24,7 +25,6 @@ from redpaxos.cli.options import (
     with_cluster,
 )
 from redpaxos.cli.output import numbered, print_json, print_line, print_raw, print_result, print_value
-from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import NotDoneError, RejectedError
 from redpaxos.support.text import has_byte_order_mark, parse_duration, shortened
 
@@ -79,7 +79,7 @@ def kv() -> None:
     """
 
 
-@kv.command(cls=CheckedCommand)
+@kv.command(cls=Subcommand)
 @click.argument("key", type=Text())
 @click.option("--prefix", is_flag=True, help="Print every key that starts with KEY, like `redpaxos kv ls`.")
 @_node_option
@@ -106,7 +106,7 @@ def get(
     return ExitCode.DONE
 
 
-@kv.command(cls=CheckedCommand)
+@kv.command(cls=Subcommand)
 @click.argument("prefix", type=Text(), default="")
 @_node_option
 @_consistency_option
@@ -120,7 +120,7 @@ def ls(*, prefix: str, node: str, consistency: "Consistency", cluster: Cluster, 
     _print_items(cluster, prefix, consistency, node, timeout, as_json=as_json)
 
 
-@kv.command(cls=CheckedCommand)
+@kv.command(cls=Subcommand)
 @click.argument("prefix", type=Text(), default="")
 @click.option(
     "--depth",
@@ -186,7 +186,7 @@ def _print_items(
             _print_item(item, as_json=as_json, with_key=True)
 
 
-@kv.command(cls=CheckedCommand)
+@kv.command(cls=Subcommand)
 @click.argument("key", type=Text())
 @click.argument("value")
 @_ttl_option
@@ -215,7 +215,7 @@ def put(
     )
 
 
-@kv.command(cls=CheckedCommand)
+@kv.command(cls=Subcommand)
 @click.argument("key", type=Text())
 @click.argument("value", required=False)
 @click.option(
@@ -265,7 +265,7 @@ def cas(
     return ExitCode.NO
 
 
-@kv.command(cls=CheckedCommand, name="del")
+@kv.command(cls=Subcommand, name="del")
 @click.argument("key", type=Text())
 @click.option("--prefix", is_flag=True, help="Atomically delete every key that starts with KEY.")
 @_previous_option
@@ -288,7 +288,7 @@ def delete(*, key: str, prefix: bool, previous: bool, cluster: Cluster, timeout:
     _print_written(record, str(deleted.count), deleted.previous, asked=previous, as_json=as_json)
 
 
-@kv.command(cls=CheckedCommand)
+@kv.command(cls=Subcommand)
 @click.argument("transaction")
 @client_options()
 def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) -> int:
@@ -328,7 +328,7 @@ def txn(*, transaction: str, cluster: Cluster, timeout: float, as_json: bool) ->
     return ExitCode.DONE if branch.succeeded else ExitCode.NO
 
 
-@kv.command(cls=CheckedCommand)
+@kv.command(cls=Subcommand)
 @click.argument("prefix", type=Text(), default="")
 @click.option(
     "--prefix",

@@ -16,6 +16,7 @@ from redpaxos.cli.options import (
     Cluster,
     Name,
     Seconds,
+    Subcommand,
     Text,
     timeout_option,
     unused_option,
@@ -24,7 +25,6 @@ from redpaxos.cli.options import (
 )
 from redpaxos.cli.output import print_result
 from redpaxos.cli.output_thread import write_in_background
-from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.cli.watchdog import Watchdog
 from redpaxos.errors import LockLostError, NotDoneError, OtherClusterError, OutcomeUnknownError
 
@@ -71,7 +71,7 @@ def lock() -> None:
     """
 
 
-class RunCommand(CheckedCommand):
+class RunCommand(Subcommand):
     """A click command that passes all options after COMMAND on to COMMAND."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
@@ -279,7 +279,7 @@ def run_held(
     return code, was_held_to_the_end
 
 
-@lock.command(cls=CheckedCommand)
+@lock.command(cls=Subcommand)
 @click.argument("prefix", type=Text(), default="")
 @client_options()
 def ls(*, prefix: str, cluster: Cluster, timeout: float, as_json: bool) -> None:

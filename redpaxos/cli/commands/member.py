@@ -7,9 +7,8 @@ import click
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import say
-from redpaxos.cli.options import Cluster, Text
+from redpaxos.cli.options import Cluster, Subcommand, Text
 from redpaxos.cli.output import print_json, print_line, print_result
-from redpaxos.cli.repeated import CheckedCommand
 
 if TYPE_CHECKING:
     from redpaxos.admin.members.steps import MemberCommand
@@ -30,7 +29,7 @@ def member() -> None:
     """List, add, remove or replace cluster members."""
 
 
-@member.command("list", cls=CheckedCommand)
+@member.command("list", cls=Subcommand)
 @client_options(timeout=1.0)
 def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """List the members, and the nodes waiting to join.
@@ -65,7 +64,7 @@ def list_members(*, cluster: Cluster, timeout: float, as_json: bool) -> None:
         print_line(f"{name.ljust(width)}  {state}")
 
 
-@member.command(cls=CheckedCommand)
+@member.command(cls=Subcommand)
 @click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
 @_force_option
 @client_options(timeout=_CHANGE_SECONDS)
@@ -78,7 +77,7 @@ def add(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: float
     _execute_change(lambda command: command.add(names), names, cluster, timeout, force=force, as_json=as_json)
 
 
-@member.command(cls=CheckedCommand)
+@member.command(cls=Subcommand)
 @click.argument("names", type=Text(), nargs=-1, required=True, metavar="NAME...")
 @_force_option
 @client_options(timeout=_CHANGE_SECONDS)
@@ -91,7 +90,7 @@ def remove(*, names: tuple[str, ...], force: bool, cluster: Cluster, timeout: fl
     _execute_change(lambda command: command.remove(names), names, cluster, timeout, force=force, as_json=as_json)
 
 
-@member.command(cls=CheckedCommand)
+@member.command(cls=Subcommand)
 @click.argument("old", type=Text())
 @click.argument("new", type=Text(), required=False)
 @client_options(timeout=_CHANGE_SECONDS)
@@ -142,7 +141,7 @@ def lead() -> None:
     """Transfer the leadership of the cluster."""
 
 
-@lead.command(cls=CheckedCommand)
+@lead.command(cls=Subcommand)
 @click.argument("node", type=Text())
 @client_options()
 def transfer(*, node: str, cluster: Cluster, timeout: float, as_json: bool) -> None:

@@ -8,9 +8,8 @@ import click
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode, say
-from redpaxos.cli.options import Cluster, Seconds, Text
+from redpaxos.cli.options import Cluster, Seconds, Subcommand, Text
 from redpaxos.cli.output import print_result
-from redpaxos.cli.repeated import CheckedCommand
 
 _UNIT_SECONDS = {"day": 86_400, "hour": 3600, "minute": 60}
 
@@ -43,7 +42,7 @@ def once() -> None:
     """Prune the stored results of @once and OnceTask jobs."""
 
 
-@once.command(cls=CheckedCommand)
+@once.command(cls=Subcommand)
 @click.argument("prefix", type=Text(), default="")
 @click.option(
     "--older-than",

@@ -13,9 +13,8 @@ from redpaxos.cli.commands import client_options
 from redpaxos.cli.commands.delayed import check_delay_options, delay_options, print_delayed
 from redpaxos.cli.exit_codes import ExitCode, say
 from redpaxos.cli.input import value_of
-from redpaxos.cli.options import Cluster, FilePath, Name, StreamName
+from redpaxos.cli.options import Cluster, FilePath, Name, StreamName, Subcommand
 from redpaxos.cli.output import print_decision
-from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.errors import IdUsedError, UndecidedError
 
 _NAME_CHARACTERS = 128  # The longest name that the nodes allow for a decree.
@@ -50,7 +49,7 @@ def _parse_headers(context: click.Context, parameter: click.Parameter, texts: tu
     return headers or None
 
 
-@click.command(cls=CheckedCommand)
+@click.command(cls=Subcommand)
 @click.argument("value", required=False)
 @click.option("--lines", type=FilePath(), metavar="FILE", help="Append each line of a JSON Lines file, or - for stdin.")
 @click.option("--stream", type=StreamName(), metavar="NAME", help="Append to this stream.")
@@ -191,7 +190,7 @@ def _repeatable(request_id: str) -> Iterator[None]:
         raise
 
 
-@click.command(cls=CheckedCommand)
+@click.command(cls=Subcommand)
 @click.argument("name", type=Name())
 @click.argument("value", required=False)
 @_id_option

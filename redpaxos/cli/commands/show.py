@@ -5,16 +5,16 @@ import click
 from redpaxos.cli.options import (
     Cluster,
     Position,
+    Subcommand,
     Text,
     connect_timeout_option,
     output_option,
     with_client_log,
     with_cluster,
 )
-from redpaxos.cli.repeated import CheckedCommand
 
 
-@click.command(cls=CheckedCommand)
+@click.command(cls=Subcommand)
 @click.option("--actors", is_flag=True, help="Run six actors with one role each, instead of three nodes.")
 @click.option("--keep", is_flag=True, help="Keep the cluster running afterwards, until Ctrl-C, so that you can try it.")
 def demo(actors: bool, keep: bool) -> int:
@@ -31,7 +31,7 @@ def demo(actors: bool, keep: bool) -> int:
     return run(keep=keep, actors=actors)
 
 
-@click.command(cls=CheckedCommand)
+@click.command(cls=Subcommand)
 @click.option("--decree", type=Text(may_be_empty=False), metavar="NAME", help="Show only messages for this decree.")
 @click.option(
     "--id",

@@ -11,9 +11,8 @@ import click
 from click.core import ParameterSource
 
 from redpaxos.cli.exit_codes import ExitCode
-from redpaxos.cli.options import Command, output_option
+from redpaxos.cli.options import Command, Subcommand, output_option
 from redpaxos.cli.output import print_json
-from redpaxos.cli.repeated import CheckedCommand
 from redpaxos.support.text import decode_text, read_file
 
 if TYPE_CHECKING:
@@ -55,7 +54,7 @@ def sim() -> None:
     """
 
 
-@sim.command(cls=CheckedCommand)
+@sim.command(cls=Subcommand)
 @_seed_option("First seed; the following runs count up from it.")
 @_scheduler_option
 @click.option(
@@ -106,7 +105,7 @@ def run(*, seed: int, scheduler: str, runs: int, jobs: int | None, resume: Path 
     return ExitCode.NO if campaign.summary.violations else ExitCode.DONE
 
 
-@sim.command(cls=CheckedCommand)
+@sim.command(cls=Subcommand)
 @_seed_option("Seed to run again.")
 @_scheduler_option
 @click.option("--trace", is_flag=True, help="Print one line for every event.")
@@ -141,7 +140,7 @@ def replay(*, seed: int, scheduler: str, trace: bool, ladder: bool, page: Path |
     return ExitCode.DONE if result.violation is None else ExitCode.NO
 
 
-@sim.command(cls=CheckedCommand)
+@sim.command(cls=Subcommand)
 @_seed_option("Seed that fails.")
 @_scheduler_option
 @click.option(

@@ -3,12 +3,11 @@
 import click
 
 from redpaxos.cli.commands import client_options
-from redpaxos.cli.options import Cluster, FilePath, Name, StreamName
+from redpaxos.cli.options import Cluster, FilePath, Name, StreamName, Subcommand
 from redpaxos.cli.output import numbered, print_json, print_line
-from redpaxos.cli.repeated import CheckedCommand
 
 
-@click.command(cls=CheckedCommand)
+@click.command(cls=Subcommand)
 @click.option("--prefix", type=StreamName(), metavar="TEXT", help="List only the names that begin with this text.")
 @client_options()
 def streams(*, prefix: str | None, cluster: Cluster, timeout: float, as_json: bool) -> None:
@@ -25,7 +24,7 @@ def streams(*, prefix: str | None, cluster: Cluster, timeout: float, as_json: bo
                 print_line(numbered(stream.last_version), stream.name)
 
 
-@click.command("import", cls=CheckedCommand)
+@click.command("import", cls=Subcommand)
 @click.argument("file", type=FilePath())
 @click.option(
     "--id",

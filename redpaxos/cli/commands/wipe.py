@@ -4,12 +4,11 @@ import click
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import say
-from redpaxos.cli.options import Cluster
+from redpaxos.cli.options import Cluster, Subcommand
 from redpaxos.cli.output import print_result
-from redpaxos.cli.repeated import CheckedCommand
 
 
-@click.command(cls=CheckedCommand)
+@click.command(cls=Subcommand)
 @click.option("--history", is_flag=True, hidden=True, expose_value=False)
 @click.option("--skip-absent", is_flag=True, help="Wipe the running nodes, although the others keep the values.")
 @click.option("--forget", multiple=True, metavar="NODE", help="Stop expecting this non-member, whose disk is gone.")

@@ -5,10 +5,10 @@ import sys
 import click
 
 from redpaxos.cli.input import utf8_of
-from redpaxos.cli.repeated import CheckedCommand
+from redpaxos.cli.options import Subcommand
 
 
-@click.command("hash", cls=CheckedCommand)
+@click.command("hash", cls=Subcommand)
 def hash_password() -> None:
     """Hash a password for the gateway's users file.
 
