@@ -11,7 +11,6 @@ ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_CACHE_DIR=/var/cache/pip
 RUN python -m venv /opt/redpaxos
 WORKDIR /source
 COPY DESCRIPTION.md LICENSE constraints.txt pyproject.toml ./
-COPY paxos paxos
 COPY transport transport
 COPY actors actors
 COPY redpaxos redpaxos

@@ -127,7 +127,7 @@ def test_only_the_listed_private_names_of_pykka_are_used_and_pykka_has_them():
 
 
 def test_only_the_actors_their_command_and_the_handlers_of_consumers_import_pykka():
-    folders = ("redpaxos", "actors", "paxos", "transport")
+    folders = ("redpaxos", "actors", "transport")
     sources = {file.resolve(): file.read_text() for folder in folders for file in (ROOT / folder).rglob("*.py")}
     importers = [file for file, source in sources.items() if "import pykka" in source or "from pykka" in source]
     expected = {

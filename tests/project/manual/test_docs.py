@@ -90,7 +90,7 @@ def test_the_picture_tells_the_demos_story() -> None:
 
 
 def test_every_file_that_a_page_names_exists() -> None:
-    folders = ("actors/", "benchmarks/", "docker/", "docs/", "paxos/", "redpaxos/", "tests/", "transport/")
+    folders = ("actors/", "benchmarks/", "docker/", "docs/", "redpaxos/", "tests/", "transport/")
     named = {name for page in PAGES for name in quoted(read(page)) if name.startswith(folders)}
     assert [name for name in sorted(named) if not (ROOT / name).exists()] == []
 

@@ -18,7 +18,7 @@ from tests.project.manual.pages import PAGES, ROOT, blocks, quoted, read, table
 CONFIGURATION, ERRORS, TROUBLESHOOTING = (f"docs/{name}.md" for name in ("configuration", "errors", "monitoring"))
 SOURCE = "".join(
     path.read_text(encoding="utf-8")
-    for package in ("paxos", "actors", "transport", "redpaxos")
+    for package in ("actors", "transport", "redpaxos")
     for path in (ROOT / package).rglob("*.py")
 )
 OPTIONS = {
