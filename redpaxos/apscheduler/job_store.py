@@ -57,7 +57,8 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
     - Time spent waiting for the store does not make a run late, unless no scheduler is working for two seconds. Time
       spent starting a process pool can make a run late.
     - Runs that become due during an outage start afterwards, if `misfire_grace_time` is APScheduler's default of one
-      second. The outage counts against any other value. A scheduler that has started after the outage drops them.
+      second. An outage longer than the client's `timeout` counts against any other value. A scheduler that has started
+      after the outage drops them.
     - A frozen or disconnected host loses the reserved runs whose `misfire_grace_time` passes. A killed host also loses
       every coroutine that has started.
     - At the cluster's quota, jobs keep running. The only call that raises RejectedError then is one that adds a new job

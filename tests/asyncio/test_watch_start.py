@@ -75,3 +75,17 @@ def test_a_watch_that_cannot_begin_fails_instead_of_beginning_later(redpaxos_clu
             await anext(changes)
 
     run(redpaxos_cluster, body)
+
+
+def test_a_watch_has_the_change_of_another_client_that_follows_its_call(redpaxos_nodes, monkeypatch):
+    monkeypatch.setattr("redpaxos.kv._WATCH_START_SECONDS", 60)  # A busy machine must not look like an outage.
+    other = redpaxos_nodes.connect()
+
+    async def body(kv):
+        for number in range(20):
+            changes = kv.watch("stock")
+            other.kv.put("stock", str(number))
+            assert (await anext(changes)).value == b"%d" % number
+            changes.stop()
+
+    run(redpaxos_nodes.connect(), body)

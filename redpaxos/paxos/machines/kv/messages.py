@@ -62,7 +62,8 @@ class Item(Struct, frozen=True, array_like=True, gc=False):
 class Put(Struct, frozen=True, array_like=True, tag=1, forbid_unknown_fields=True, gc=False):
     """Write a value.
 
-    With `previous`, the result includes the key's previous item. An `ephemeral` key is deleted when this session ends.
+    With `previous`, the result includes the key's previous item. In a transaction it does not, so put a Get before the
+    write. An `ephemeral` key is deleted when this session ends.
 
     >>> cluster.kv.submit(Put("colour", b"blue")).result()
     Written(revision=1, previous=None)
@@ -94,7 +95,7 @@ class Append(Struct, frozen=True, array_like=True, tag=8, forbid_unknown_fields=
 class Delete(Struct, frozen=True, array_like=True, tag=2, forbid_unknown_fields=True, gc=False):
     """Remove a key, or with `prefix` every key that begins with it.
 
-    With `previous`, the result of deleting a single key includes its previous item.
+    With `previous`, the result of deleting a single key includes its previous item, except in a transaction.
 
     >>> cluster.kv.txn([], [Put("jobs/1", b"print"), Delete("jobs/", prefix=True)]).results[1]
     Deleted(revision=1, count=1, previous=None)
