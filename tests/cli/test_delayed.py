@@ -63,7 +63,7 @@ def test_a_delay_has_units_and_a_retry_finds_the_entry(client):
     ("options", "code", "cause"),
     [
         ("1 --delay -1", 2, "from 0 up"),
-        ("1 --delay 1800000000", 3, "ten years"),
+        ("1 --delay 1800000000", 2, "ten years"),
         ("1 --at 1800000000", 2, "not a time with a zone"),
         ("1 --at 2100-01-01T12:00", 2, "not a time with a zone"),
         (f"1 --delay 1 {LATER}", 2, "--delay cannot be combined with --at"),

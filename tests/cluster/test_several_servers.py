@@ -61,11 +61,12 @@ def test_a_proposal_on_either_server_is_executed_once_and_announced_on_both(clus
         for transport, inbox in inboxes.items():
             transport.subscribe("redpaxos:test:chosen", inbox.deliver)
         for count, transport in enumerate(inboxes, 1):
-            transport.publish("redpaxos:test:propose", b'{"value": "same"}')
+            transport.publish("redpaxos:test:propose", b'{"value": "refused without an id"}')
+            transport.publish("redpaxos:test:propose", b'{"id": "%d", "value": "same"}' % count)
             for inbox in inboxes.values():
                 inbox.wait_for(count, 20.0)
     shown = CliRunner().invoke(cli, ["log", "show", "--cluster", "test", "--redis", cluster.url])
-    assert shown.stdout.count('"same"') == 2
+    assert (shown.stdout.count('"same"'), shown.stdout.count("refused")) == (2, 0)
 
 
 @pytest.mark.slow

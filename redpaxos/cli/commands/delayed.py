@@ -33,10 +33,14 @@ def delay_options(command: Command) -> Command:
 
 def check_delay_options(delay: float | None, at: datetime | None, **others: object) -> None:
     """Raise UsageError unless `delay` or `at` stands alone. `others` are the options that conflict with them."""
+    from redpaxos.paxos.messages.log import MAX_DELAY_MILLISECONDS
+
     options = {"delay": delay, "at": at} | others
     given = [f"--{name}".replace("_", "-") for name, value in options.items() if value is not None]
     if len(given) > 1 and (delay is not None or at is not None):
         raise click.UsageError(f"{given[0]} cannot be combined with {given[1]}")
+    if delay is not None and 1000 * delay > MAX_DELAY_MILLISECONDS:
+        raise click.UsageError("--delay must be at most ten years")
 
 
 def _time_text(time: datetime) -> str:

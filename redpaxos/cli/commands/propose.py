@@ -173,7 +173,8 @@ def propose(
                 [decision] = client.stream(stream).append(proposal, if_version=if_version, **options)
         except IdUsedError as error:
             other = "value" if error.decision.stream == (stream or "") else "entry"
-            say(f"id {request_id} was already used for another {other}, which is printed; VALUE was not appended")
+            use = "a value that is erased" if error.decision.is_erased else f"another {other}, which is printed"
+            say(f"id {request_id} was already used for {use}; VALUE was not appended")
             decision = error.decision
             code = ExitCode.NO
     print_decision(LOG, decision, as_json=as_json)

@@ -7,7 +7,7 @@ from uuid import uuid4
 
 import pytest
 
-from redpaxos import Delayed, IdUsedError, OutcomeUnknownError, RejectedError
+from redpaxos import Delayed, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from tests.helpers.cluster import eventually
 
 LATER = datetime(2100, 1, 1, 12, 0, 0, 1, tzinfo=timezone(timedelta(hours=2)))
@@ -45,7 +45,7 @@ def test_a_value_is_appended_with_its_stream_and_headers(cluster, name):
     ("options", "cause"),
     [
         ({"delay": -1}, "from 0 to ten years, found -1"),
-        ({"delay": time.time()}, "a time belongs in at"),
+        ({"delay": time.time()}, "for a point in time, pass at="),
         *(({"delay": delay}, "seconds or a timedelta") for delay in (math.nan, math.inf, True, "5", LATER)),
         ({"at": 1_800_000_000}, "at must be a datetime with a time zone, found 1800000000"),
         ({"at": LATER.replace(tzinfo=None)}, "at has no time zone"),
@@ -94,3 +94,13 @@ def test_a_program_cannot_delete_the_keys(cluster, name):
     with pytest.raises(RejectedError, match="hold delayed proposals"):
         cluster.kv.delete_prefix("ids/delayed/#/queue/")
     assert cluster.propose("tea", id=name, delay=0).status == "waiting"
+
+
+def test_a_committed_value_is_never_reported_as_not_done(redpaxos_cluster, monkeypatch):
+    def lose_the_leader(*_):
+        raise NotDoneError("no leader")
+
+    redpaxos_cluster.propose("tea", id="late")
+    monkeypatch.setattr(type(redpaxos_cluster), "carry_out", lose_the_leader)
+    with pytest.raises(OutcomeUnknownError, match="is in the log"):
+        redpaxos_cluster.propose("tea", id="late", delay=0)

@@ -20,7 +20,7 @@ from redpaxos.paxos.messages.log import (
     ReadSlots,
     WaitingId,
 )
-from redpaxos.paxos.messages.wire import Call, Decided, Heartbeat, ResultKind, Results
+from redpaxos.paxos.messages.wire import NO_QUORUM, Call, Decided, Heartbeat, ResultKind, Results
 from redpaxos.paxos.requests.delays import SWEEP
 from redpaxos.paxos.slots.batch import commands_in, decode_batch, encode_batch
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
@@ -165,10 +165,34 @@ def test_a_delay_waits_until_a_majority_confirms_a_clock_that_was_set_back():
 @pytest.mark.parametrize(("value", "count"), [(MAIL["value"], 0), ("other", 1)])
 def test_an_ordinary_proposal_takes_a_waiting_id_and_a_lost_value_is_reported(leader, value, count):
     assert leader.publish({"id": "mail", "value": value, "stream": "mails"})[0]["revision"] == 1
-    leader.tick(5000)
+    leader.tick(1)  # This is long before the due time, by which the id might have expired.
     reason = "another entry has taken the id of this delayed proposal"
     assert leader.rejections() == [{"reason": reason, "group": LOG, "id": "mail"}] * count
     assert (leader.ids(), leader.handler.report()) == (["mail"], {})
+
+
+def test_a_value_that_is_stored_just_after_an_entry_with_its_id_is_forgotten():
+    leader = DelayLeader()
+    leader.hold_votes()
+    leader.receive(published({"id": "mail", "value": MAIL["value"], "stream": "mails"}))
+    leader.ask(**MAIL)
+    leader.vote(until_idle=True)
+    assert (leader.ids(), leader.handler.report()) == (["mail"], {})
+
+
+def test_a_taken_id_that_is_not_in_the_log_keeps_its_value(leader):
+    leader.delays.taken["mail"] = None  # As after a snapshot from another node.
+    leader.tick(1)
+    assert (leader.delays.taken, leader.delays.totals.count) == ({}, 1)
+
+
+def test_a_released_value_does_not_overtake_an_earlier_one_that_was_stored_late():
+    leader = DelayLeader()
+    leader.ask(id="b", value=1, delay_ms=100)
+    leader.delays.execute(encode(Advance(released=["b"])))
+    leader.ask(id="a", value=1, delay_ms=50)
+    leader.tick(100)
+    assert leader.ids() == ["a", "b"]
 
 
 def test_the_log_line_of_a_dropped_value_names_its_id():
@@ -183,7 +207,6 @@ def test_an_ordinary_proposal_that_loses_against_a_release_is_refused(leader):
 
 def test_an_erasure_removes_a_copy_that_waits_under_the_id_of_its_entry(leader):
     leader.publish({"id": "other", "value": 1}, {"id": "mail", "value": MAIL["value"], "stream": "mails"})
-    leader.receive(EraseEntries(1, (1,)), "c")
     assert leader.delays.totals.count == 1
     leader.receive(EraseEntries(2, (2,)), "c")
     assert leader.delays.totals.count == 0
@@ -265,6 +288,14 @@ def test_an_older_cluster_version_asks_for_a_retry():
     leader = DelayLeader()
     leader.context.releases.cluster = 12
     assert leader.ask(**MAIL)[0]["reason"].startswith("unknown: delayed proposals need cluster version 0.15")
+
+
+def test_a_new_cluster_without_a_leader_blames_no_version():
+    node = DelayLeader()
+    node.context.releases.cluster = 0
+    node.receive(Deposed(COMPETING_BALLOT))
+    node.receive(Following(""))
+    assert node.ask(**MAIL)[0]["reason"] == f"unknown: {NO_QUORUM}"
 
 
 def test_a_restore_in_progress_asks_for_a_retry():
