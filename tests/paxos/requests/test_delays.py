@@ -134,6 +134,12 @@ def test_a_cancelled_id_refuses_retries_until_a_day_after_its_time(leader):
     assert leader.ids() == []
 
 
+def test_a_release_that_follows_a_cancellation_has_no_effect(leader):
+    leader.ask(cancel="mail")
+    leader.delays.execute(encode(Advance(released=["mail"])))
+    assert leader.delays.ticket("mail").status is Status.CANCELLED
+
+
 def test_a_cancellation_that_is_too_late_waits_for_the_entry(leader):
     leader.hold_votes()
     leader.tick(5000)
