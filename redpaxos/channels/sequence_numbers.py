@@ -35,18 +35,17 @@ class SequenceCounter:
     def next(self, channel: str) -> int:
         """Return the number of the next frame."""
         last = self._last
-        if channel not in last:
-            self._add(channel)
-        number = last[channel] + 1
+        number = (last.pop(channel, 0) or self._make_room()) + 1
         last[channel] = number
-        last.move_to_end(channel)
         return number
 
-    def _add(self, channel: str) -> None:
-        self._last[channel] = self._forgotten_end
-        if len(self._last) > _CHANNEL_COUNT:
+    def _make_room(self) -> int:
+        """Make room for a new channel, and return the number above which it begins."""
+        start = self._forgotten_end
+        if len(self._last) >= _CHANNEL_COUNT:
             _, forgotten_number = self._last.popitem(last=False)
-            self._forgotten_end = max(self._forgotten_end, forgotten_number)
+            self._forgotten_end = max(start, forgotten_number)
+        return start
 
     def last(self, channel: str) -> int:
         """Return the last number on a channel, or a higher number if the channel was evicted."""

@@ -5,6 +5,8 @@ import pytest
 
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from redpaxos.transport.open import open_transport
+from redpaxos.transport.redis import polled
+from redpaxos.transport.redis.waiting import SelectPoller
 from tests.helpers.servers import RedisServer
 from tests.transport.dying_server import DyingServer
 from tests.transport.polling_thread import PollingThread
@@ -16,7 +18,7 @@ KINDS = ["memory", "fakeredis", *(pytest.param(kind, marks=pytest.mark.server) f
 def opener(kind, request):
     """Return a function that opens transports of a kind."""
     if kind == "without poll":
-        request.getfixturevalue("monkeypatch").delattr("selectors.PollSelector", raising=False)
+        request.getfixturevalue("monkeypatch").setattr(polled, "make_poller", SelectPoller)
     return PollingThread if kind == "polled" else open_transport
 
 

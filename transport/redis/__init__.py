@@ -7,7 +7,7 @@ The transports
     fake           uses fakeredis, which has no sockets
     subscriptions  a transport's subscriptions, and delivery to them
     bursts         lets other messages overtake a burst on one channel
-    waker          interrupts the polling thread's wait
+    waiting        waits for sockets, and interrupts that wait
 
 One server
     dialer         connects on its own thread, and detects a failover

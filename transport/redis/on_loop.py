@@ -11,10 +11,10 @@ import threading
 import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, contextmanager, suppress
-from selectors import EVENT_WRITE
 
 from redpaxos.transport.base import Transport
 from redpaxos.transport.redis.threaded import ThreadedTransport
+from redpaxos.transport.redis.waiting import WRITABLE
 
 
 @contextmanager
@@ -91,5 +91,5 @@ class _LoopPoller:
         self._files = files
         for descriptor, events in files.items():
             self._loop.add_reader(descriptor, self.poll)
-            if events & EVENT_WRITE:
+            if events & WRITABLE:
                 self._loop.add_writer(descriptor, self.poll)

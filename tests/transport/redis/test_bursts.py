@@ -19,6 +19,7 @@ from redpaxos.transport.redis import bursts, polled
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.subscriptions import make_subscription
 from redpaxos.transport.redis.urls import find_addresses
+from redpaxos.transport.redis.waiting import SelectPoller
 from tests.helpers.servers import RedisServer, Sentinel
 from tests.helpers.tls import tls_proxy, write_certificate
 
@@ -174,7 +175,7 @@ def test_a_single_payload_is_offered(server, receive):
 
 
 def test_a_burst_arrives_without_poll(monkeypatch, server, receive):
-    monkeypatch.delattr("selectors.PollSelector")
+    monkeypatch.setattr(polled, "make_poller", SelectPoller)
     receive(server.url).expect_burst(server)
 
 

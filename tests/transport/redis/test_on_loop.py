@@ -1,7 +1,6 @@
 """An event loop takes the place of a transport's thread, and gives it back."""
 
 import asyncio
-import selectors
 import threading
 import time
 from contextlib import closing
@@ -12,6 +11,7 @@ import pytest
 from redpaxos.gateway.serving.loops import run_on_new_loop
 from redpaxos.transport.open import open_transport
 from redpaxos.transport.redis.on_loop import polled_by_loop
+from redpaxos.transport.redis.waiting import WRITABLE
 from tests.helpers.inbox import Inbox, publish_until_received
 
 pytestmark = pytest.mark.server
@@ -108,7 +108,7 @@ def test_the_guest_keeps_running_when_a_server_with_a_send_backlog_dies(server, 
         with polled_by_loop(transport):
             server.freeze()
             transport.publish("x", bytes(15_000_000))
-            await until(lambda: any(events & selectors.EVENT_WRITE for events in transport.files.values()))
+            await until(lambda: any(events & WRITABLE for events in transport.files.values()))
             server.kill()
             await until(lambda: not transport.stats().connected)
             guest.threads.clear()
