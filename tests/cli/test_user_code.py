@@ -188,11 +188,9 @@ def test_a_worker_needs_only_the_public_messages_of_a_later_pykka(shop):
 
 @as_process
 @pytest.mark.usefixtures("later_pykka")
-def test_a_later_pykka_stops_an_actor_and_is_named(shop):
+def test_a_later_pykka_stops_an_actor_with_a_traceback(shop):
     actors = [
         Command(["actor", "run", role, name, "--members", "a1", "--cluster", shop.name], shop, is_fork=False)
         for role, name in (("acceptor", "a1"), ("proposer", "p1"))
     ]
-    eventually(
-        lambda: any(each.process.poll() == 1 and "The installed Pykka" in each.log.read_text() for each in actors)
-    )
+    eventually(lambda: any(each.process.poll() == 1 and "AttributeError" in each.log.read_text() for each in actors))

@@ -1,4 +1,4 @@
-"""Mutants for conditional, batched and ordered appends. The simulator's checkers catch all of them."""
+"""Mutants for conditional, batched and ordered appends."""
 
 from tests.verification.mutations.mutant import Mutant
 
@@ -91,12 +91,20 @@ MUTANTS = (
         "outcomes: ",
     ),
     Mutant(
-        "the answer to a reused id is not marked as repeated",
+        "the answer to a retry is not marked as repeated",
         "announcements:repetition",
         "repeated=True",
         "repeated=False",
+        "a publisher can tell a new entry from an earlier one",
+        "tests/paxos/requests/test_appends.py::test_a_retry_with_another_order_of_keys_and_other_headers_is_a_repeat",
+    ),
+    Mutant(
+        "a reused id is answered as a success",
+        "verdicts:decide",
+        "is_own or has_values(command, evidence)",
+        "is_own or not is_trimmed or has_values(command, evidence)",
         "a publisher can tell its own entry from another's",
         SIMULATED,
-        "not marked as repeated",
+        "outcomes: ",
     ),
 )
