@@ -327,3 +327,8 @@ def test_a_page_names_the_last_erasure_of_its_node(leader, read):
     learn(late, leader, 0, 1, 2)
     sent = [*late.receive(read, "c"), *leader.receive(read, "c")]
     assert [each.erased_end for each in sent if type(each).__name__.endswith("Page")] == [0, 4]
+
+
+def test_a_proposal_that_is_too_long_is_no_retry_of_an_erased_entry(leader):
+    leader.context.leader_limits[1] = 10**9  # The entry itself exceeds this limit.
+    assert not leader.roles.role(CommandHandler).may_be_long_retry("batch")

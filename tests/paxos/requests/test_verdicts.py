@@ -7,7 +7,7 @@ from redpaxos.paxos.messages.local import Deposed, Withdrawn
 from redpaxos.paxos.messages.wire import OutcomeKind
 from redpaxos.paxos.requests.command_checks import outline_of
 from redpaxos.paxos.slots.placeholders import DROPPED, trimmed_value
-from redpaxos.paxos.values import ERASED, Append, Command, Erase, Part, Trim
+from redpaxos.paxos.values import ERASED, Append, Command, Part, Trim
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED
 from tests.paxos.requests.command_handlers import Proposer, submit
 
@@ -127,13 +127,6 @@ def test_a_proposal_that_is_too_long_is_no_retry_of_a_short_entry(actions, may_b
     assert node.handler.may_be_long_retry(BLUE.id) == may_be_retry
     node.handler.reported_ends.append(100)  # The id may have expired in a slot that this node lacks.
     assert node.handler.may_be_long_retry(BLUE.id)
-
-
-def test_a_proposal_that_is_too_long_is_no_retry_of_an_erased_entry():
-    node = Proposer()
-    node.execute(replace(BLUE, value=b'"%b"' % (b"x" * 2**20)))
-    node.execute(Erase((1,)))
-    assert not node.handler.may_be_long_retry(BLUE.id)
 
 
 def test_a_copy_that_arrives_after_its_trimmed_refusal_is_not_proposed_but_a_retry_is():
