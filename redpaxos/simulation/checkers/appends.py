@@ -65,7 +65,7 @@ class AppendChecker:
         self._log = log
         self._fail = fail
         # What each client has sent in each attempt.
-        self._attempts: dict[tuple[str, int], Append] = {}
+        self._attempts: dict[tuple[str, int], tuple[Append, ...]] = {}
         # The published requests, by their reply name and by their id.
         self._by_reply: dict[str, Append] = {}
         self._by_id: dict[str, list[Append]] = {}
@@ -78,7 +78,7 @@ class AppendChecker:
 
     def note_attempt(self, client: str, message: SubmitAppend) -> None:
         """Record one transmission of a client's request."""
-        self._attempts[client, message.attempt] = message.append
+        self._attempts[client, message.attempt] = message.commands
 
     def note_published(self, command: LogCommand, reply: str) -> None:
         """Record a log request published on the JSON channel. Each reply name must belong to a single request."""
@@ -99,7 +99,8 @@ class AppendChecker:
     def check_outcome(self, who: str, incarnation: int, client: str, outcome: Outcome) -> None:
         """Check a response against each attempt that it answers. requests.py checks the individual entries."""
         for attempt in outcome.attempts:
-            append = self._attempts.get((client, attempt))
+            chain = self._attempts.get((client, attempt), ())
+            append = next((each for each in chain if each.id == outcome.id), chain[0] if chain else None)
             if problem := self._wrong_outcome(append, outcome):
                 self._fail("outcomes", f"{who} tells {client} {render(outcome)} for {render(append)}: {problem}")
         if outcome.kind is OutcomeKind.DONE and not outcome.is_repeat:

@@ -3,7 +3,9 @@
 from msgspec.structs import replace
 
 from redpaxos.paxos.messages.wire import Outcome, SubmitAppend
-from tests.paxos.requests.stream_leader import StreamLeader, places, to
+from redpaxos.paxos.values import Append
+from tests.paxos.requests.delay_leader import DelayLeader
+from tests.paxos.requests.stream_leader import StreamLeader, entries_of, places, to
 
 A, B, C = (replace(to(name, 1, if_version=0, id=name), after=after) for name, after in [("a", ""), "ba", "cb"])
 
@@ -28,7 +30,7 @@ def test_nothing_follows_a_conflict():
 def test_nothing_follows_an_id_that_is_in_use():
     node = StreamLeader()
     node.write(to("other", 0, id="a"))
-    assert outcomes(node, A, B, C) == {"a": "DONE", "b": "NOT_DONE"}
+    assert outcomes(node, A, B, C) == {"a": "DONE", "b": "NOT_DONE", "c": "NOT_DONE"}
     assert places(node) == [("other", 1)]
 
 
@@ -36,3 +38,27 @@ def test_nothing_follows_an_id_that_is_pending_for_another_append():
     node = StreamLeader()
     node.roles.handle("other", SubmitAppend(to("other", 0, id="a"), 1, 1))
     assert outcomes(node, A, B, C)["b"] == "NOT_DONE"
+
+
+def test_the_repeats_behind_a_stop_are_reported_too():
+    node = StreamLeader()
+    node.write(A, replace(C, after=""))
+    assert outcomes(node, A, B, C) == {"a": "DONE", "b": "NOT_DONE", "c": "DONE"}
+
+
+def test_the_reported_repeats_have_a_limited_size():
+    node = StreamLeader()
+    for name in "abc":
+        node.write(Append(name, (b'"%s"' % (b"x" * 600_000),)))
+    assert outcomes(node, A, B, C) == {"a": "DONE", "b": "DONE", "c": "NOT_DONE"}
+
+
+def test_nothing_follows_an_id_whose_delayed_value_is_being_released():
+    node = DelayLeader()
+    node.ask(id="b", value="delayed", delay_ms=1)
+    node.hold_votes()
+    node.tick(1)
+    node.vote()
+    assert outcomes(node, replace(B, after=""), C) == {"c": "NOT_DONE"}
+    node.vote(until_idle=True)
+    assert [(entry.id, entry.value) for entry in entries_of(node)] == [("b", b'"delayed"')]

@@ -6,6 +6,14 @@ RULES = "tests/simulation/test_delays.py::test_delayed_values_keep_their_rules"
 
 MUTANTS = (
     Mutant(
+        "a chain passes an id whose delayed value is being released",
+        "CommandHandler._is_proposed_as_given",
+        "self.is_delayed(command.id)",
+        "False",
+        "propose_each() appends nothing after a refused proposal",
+        "tests/paxos/requests/test_chains.py::test_nothing_follows_an_id_whose_delayed_value_is_being_released",
+    ),
+    Mutant(
         "a delayed value is forgotten once it is released",
         "DelayHandler._begin_round",
         "ticket.status is Status.CANCELLED",
