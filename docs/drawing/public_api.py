@@ -31,7 +31,7 @@ class Page(NamedTuple):
 
 
 API_PAGES = (
-    Page("redpaxos", "Client", "connect Client Decision Delayed Lookup Stream StreamInfo Producer serve"),
+    Page("redpaxos", "Client", "connect Client Decision Delayed Lookup Proposal Stream StreamInfo Producer serve"),
     Page("redpaxos.kv", "Key-value store"),
     Page("redpaxos.iteration", "Stoppable iterators", "Iteration", shows_docstring=False),
     Page("redpaxos.errors", "Exceptions"),

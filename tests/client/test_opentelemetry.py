@@ -185,3 +185,13 @@ def test_a_delayed_value_keeps_the_context_of_its_proposal(tracing):
         with pytest.raises(redpaxos.RejectedError):
             client.propose("x" * 2_000_000, delay=1)
         assert not tracing.spans("send")[-1].status.is_ok
+
+
+def test_each_proposal_has_its_own_span_and_tracing_fails_none(tracing, client):
+    rows = [{"value": 1}, {"value": "x" * 19_990}, {"value": 3, "headers": FOREIGN}, {"value": "x" * 20_000}]
+    with tracing.request() as request, pytest.raises(redpaxos.RejectedError) as raised:
+        client.propose_each(rows)
+    first, full, foreign = client.log()
+    assert (raised.value.index, full.headers, foreign.headers) == (3, {}, FOREIGN)
+    assert f"{request.context.trace_id:032x}" in first.headers["traceparent"]
+    assert [span.status.is_ok for span in tracing.spans("send")] == [True, True, True, False]

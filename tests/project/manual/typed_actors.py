@@ -75,3 +75,11 @@ async def delays(proposer: Proposer, client: Client, tasks: redpaxos.asyncio.Cli
     client.propose("tea", delay=5, at=at)  # type: ignore[call-overload]
     client.propose("tea", delay=5, if_last_revision=0)  # type: ignore[call-overload]
     await tasks.propose("tea", at=1_800_000_000)  # type: ignore[call-overload]
+
+
+async def each(client: Client, tasks: redpaxos.asyncio.Client) -> None:
+    assert_type(client.propose_each([{"value": 1, "id": "7", "stream": None, "headers": {"a": "b"}}]), list[Decision])
+    assert_type(await tasks.propose_each({"value": number} for number in range(3)), list[Decision])
+    assert_type(redpaxos.NotDoneError().index, int)
+    client.propose_each([{"id": "7"}])  # type: ignore[typeddict-item]
+    await tasks.propose_each([{"value": 1, "delay": 5}])  # type: ignore[typeddict-unknown-key]

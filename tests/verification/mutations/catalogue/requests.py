@@ -123,7 +123,7 @@ MUTANTS = (
     ),
     Mutant(
         "a client takes one refusal for all",
-        "_Attempts.receive",
+        "Attempts.receive",
         "self.open -= set(message.attempts)",
         "self.open.clear()",
         "not done is said only when no attempt is open",
@@ -131,7 +131,7 @@ MUTANTS = (
     ),
     Mutant(
         "a client takes the answer to another attempt for its own",
-        "_Attempts.receive",
+        "Attempts.receive",
         "self.open.isdisjoint(message.attempts)",
         "False",
         "an answer names the attempt that it is for",
@@ -139,7 +139,7 @@ MUTANTS = (
     ),
     Mutant(
         "a client closes an attempt whose outcome is unknown",
-        "_Attempts.receive",
+        "Attempts.receive",
         "message.kind is not OutcomeKind.UNKNOWN",
         "True",
         "not done is said only when no attempt is open",
