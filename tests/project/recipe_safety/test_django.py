@@ -1,16 +1,18 @@
 """The manual's handlers and outbox for Django, in real workers on PostgreSQL."""
 
+import json
 import os
 import signal
 import subprocess
 import sys
 from contextlib import ExitStack, closing
 from pathlib import Path
+from uuid import uuid4
 
 import pytest
 
 from redpaxos.testing import LocalCluster
-from tests.helpers.cluster import eventually
+from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.command_line import Command
 from tests.helpers.servers import free_port
 from tests.project.recipe_safety.databases import postgresql_server
@@ -62,6 +64,7 @@ BURY = """
 def bury(entry, error):
     Order.objects.get_or_create(key=entry.key, defaults={"item": "dead"})
 """
+RELAY = block_with("publishing.md", "Outbox.objects")
 OTHERS = "FROM pg_stat_activity WHERE backend_type = 'client backend' AND pid <> pg_backend_pid()"
 both_handlers = pytest.mark.parametrize("handler", ["handle", "handle_async"])
 
@@ -100,6 +103,13 @@ class Site(ExitStack):
         where = ["--redis", self.url, "--cluster", nodes.name, "--timeout", "60", "--stop-timeout", "60"]
         words = ["consumer", "run", "sales", *where, "--handler", f"recipe:{handler}", "--concurrency", "8", *options]
         return Command(words, self, is_fork=False)
+
+    def python(self, nodes, source):
+        where = {"REDPAXOS_REDIS": self.url, "REDPAXOS_CLUSTER": nodes.name, "REDPAXOS_TIMEOUT": "60"}
+        variables = os.environ | where | {"DJANGO_SETTINGS_MODULE": "mysite.settings"}
+        process = self.enter_context(subprocess.Popen([sys.executable, "-c", source], env=variables))
+        self.callback(process.kill)
+        return process
 
     def rows(self, query):
         return [value for (value,) in self.admin.execute(query)]
@@ -191,25 +201,56 @@ def test_django_stores_each_order_once_through_a_restore(site, tmp_path, options
 
 def test_an_outbox_of_django_feeds_an_async_worker(site, nodes):
     """The first relay fails after it has published a row, and before it has deleted that row."""
-    variables = {
-        "DJANGO_SETTINGS_MODULE": "mysite.settings",
-        "REDPAXOS_REDIS": site.url,
-        "REDPAXOS_CLUSTER": nodes.name,
-    }
-
-    def python(source):
-        process = site.enter_context(subprocess.Popen([sys.executable, "-c", source], env=os.environ | variables))
-        site.callback(process.kill)
-        return process
-
-    relay = block_with("publishing.md", "Outbox.objects")
     items = ["tea", *map(str, range(150))]
     site.configure("persistent")
-    assert python(PLACE).wait(120) == 0
-    assert python(relay.replace("row.delete()", "raise SystemExit(7)")).wait(120) == 7
-    python(relay)
+    assert site.python(nodes, PLACE).wait(120) == 0
+    assert site.python(nodes, RELAY.replace("Outbox.objects.filter", "raise SystemExit(7) #")).wait(120) == 7
+    site.python(nodes, RELAY)
     worker = site.run(nodes, "handle_async", "--time-limit", "30")
     eventually(lambda: site.items() == items, 120)
     eventually(lambda: not site.rows("SELECT id FROM sales_outbox"))
     assert worker.end(signal.SIGTERM) == 0
     assert [entry.value["item"] for entry in nodes.connect().stream("orders").read()] == items
+
+
+def insert(connection, values):
+    """Insert a row of the outbox for each value, in one of seven streams. Return their keys."""
+    rows = [(str(uuid4()), f"customer/{index % 7}", json.dumps(value)) for index, value in enumerate(values)]
+    connection.cursor().executemany("INSERT INTO sales_outbox (key, stream, value) VALUES (%s, %s, %s)", rows)
+    return [key for key, _, _ in rows]
+
+
+def test_a_rejected_row_stops_djangos_relay_after_the_earlier_rows_are_deleted(site, nodes):
+    site.configure("default")
+    keys = insert(site.admin, ["tea", "x" * 2_000_000, "pie"])
+    assert site.python(nodes, RELAY).wait(120) == 1
+    assert site.rows("SELECT key::text FROM sales_outbox ORDER BY id") == keys[1:]
+    assert [entry.id for entry in nodes.connect().log()] == keys[:1]
+
+
+def test_two_relays_of_django_publish_each_row_once_through_kills_and_a_late_commit(site, redis_server, tmp_path):
+    site.configure("default")
+    late, holder = site.connect(), site.connect()
+
+    def is_empty():
+        relays[:] = [relay if relay.poll() is None else site.python(nodes, RELAY) for relay in relays]
+        return not site.rows("SELECT id FROM sales_outbox LIMIT 1")
+
+    with Cluster(redis_server, tmp_path) as nodes, nodes.client() as client:
+        nodes.start()
+        keys = insert(site.admin, range(500))
+        late_keys = insert(late, ["late"])
+        keys += insert(site.admin, range(2500))
+        # This lock stops the relays after their first page is published, and before it is deleted.
+        holder.execute("SELECT id FROM sales_outbox WHERE id = 1 FOR UPDATE")
+        relays = [site.python(nodes, RELAY) for _ in range(3)]
+        eventually(lambda: len(site.rows(f"SELECT pid {OTHERS} AND wait_event_type = 'Lock'")) == 3, 120)
+        late.commit()  # Its number is within that page.
+        relays.pop().kill()
+        holder.rollback()
+        eventually(lambda: client.end_revision(timeout=60) > 1001, 120)
+        nodes.kill_leader(client)
+        keys += insert(site.admin, range(500))
+        eventually(is_empty, 120)
+        ids = [entry.id for entry in client.log(timeout=60)]
+    assert ids == keys[:1000] + late_keys + keys[1000:]

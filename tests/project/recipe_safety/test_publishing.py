@@ -1,6 +1,5 @@
 """The recipes of docs/publishing.md, with the servers and libraries that the page names."""
 
-import itertools
 import json
 import math
 import os
@@ -20,6 +19,7 @@ import pytest
 import redis
 from celery import Celery
 
+from redpaxos import RejectedError
 from redpaxos.testing import LocalCluster
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.programs import celery_worker, serving
@@ -150,12 +150,23 @@ def test_the_relays_work_for_a_row_does_not_grow_with_the_backlog(tmp_path, monk
             page["order"]("tea")
         steps = []
         shop.set_progress_handler(lambda: steps.append(1), 1)
-        page["relay"](SimpleNamespace(propose=lambda *_, **__: None))
+        page["relay"](SimpleNamespace(propose_each=lambda *_, **__: None))
         return len(steps) / backlog
 
     with closing(page["shop"]) as shop:
         shop.executescript("PRAGMA synchronous = OFF; PRAGMA journal_mode = MEMORY")
         assert steps_for_a_row(1000) < 2 * steps_for_a_row(100)
+
+
+def test_a_rejected_row_stops_the_relay_after_the_earlier_rows_are_deleted(outbox):
+    page = outbox()
+    for item in ("tea", "x" * 2_000_000, "pie"):
+        page.order(item)
+    with LocalCluster("memory", members=["n1"]) as nodes:
+        with pytest.raises(RejectedError):
+            page.relay(nodes.connect())
+        assert [entry.value for entry in nodes.connect().log()] == [{"item": "tea"}]
+    assert page.shop.execute("SELECT number FROM outbox ORDER BY number").fetchall() == [(2,), (3,)]
 
 
 class KilledError(Exception):
@@ -170,15 +181,15 @@ def test_two_relays_that_keep_dying_publish_each_committed_order_once_and_in_ord
     def keep_relaying(cluster, lifetime):
         relay, death_count = outbox().relay, 0
 
-        def propose(*arguments, **options):
-            cluster.propose(*arguments, **options)
-            if next(calls) == lifetime and death_count < 5:
+        def propose_each(proposals, **_):
+            if death_count < 5:
+                cluster.propose_each(proposals[: lifetime + death_count])
                 raise KilledError
+            cluster.propose_each(proposals)
 
         while not is_done.wait(0.01):
-            calls = itertools.count()
             try:
-                relay(SimpleNamespace(propose=propose))
+                relay(SimpleNamespace(propose_each=propose_each))
             except KilledError:
                 death_count += 1
         return death_count
