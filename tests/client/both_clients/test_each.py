@@ -61,7 +61,7 @@ def test_repeats_of_earlier_calls_and_of_the_same_call_append_nothing(cluster, c
         ({"if_version": None}, RejectedError, "found 'if_version'"),
     ],
 )
-def test_the_call_stops_at_a_refused_or_invalid_proposal(cluster, name, stored, change, kind, cause):
+def test_the_call_stops_at_a_refused_or_invalid_proposal(cluster, name, stored, *, change, kind, cause):
     cluster.propose("other", id="taken")
     rows = rows_of(name, range(5))
     rows[2] |= change

@@ -5,6 +5,7 @@ response: checkers of the feature's guarantees judge the run.
 
 running     a run with a script, and the loss or delay of selected messages
 backups     backups that overlap with trims and restarts
+chains      chains of appends beside delayed values, other chains and failovers
 clocks      a correction of the clocks that no poll confirms
 erasures    replicas that lack an erasure, and copies that a wipe could miss
 producers   producers that resume after a trim

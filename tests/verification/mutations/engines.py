@@ -15,7 +15,7 @@ from tests.simulation.answers import run_takeovers
 from tests.simulation.bottlenecks import run_bottleneck
 from tests.simulation.classes.running import run as run_classes
 from tests.simulation.delays import run_delays
-from tests.simulation.directed import backups, clocks, erasures, producers, restores
+from tests.simulation.directed import backups, chains, clocks, erasures, producers, restores
 from tests.simulation.erasures.running import run as run_erasures
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
@@ -81,6 +81,8 @@ _WIPES = ("actors.cycles.wipe_driver", "paxos.replica.wiper")
 _directed = partial(Feature, seed_count=24)
 DIRECTED = _by_name(
     _directed(backups.overtaken_backups, ("admin.backup.", "paxos.requests.backups")),
+    _directed(chains.chains_beside_releases, ("paxos.requests.commands", "rpc.each")),
+    _directed(chains.chains_through_failovers, ("paxos.requests.commands", "rpc.each")),
     _directed(clocks.unconfirmed_correction, ("paxos.consensus.majority_clock",)),
     _directed(erasures.erasure_lost_during_a_backup, ("admin.backup.",)),
     _directed(erasures.free_pages, (*_WIPES, "actors.storage.")),
