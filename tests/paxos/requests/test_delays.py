@@ -9,7 +9,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.delays import Advance, Held, Hold, Status
 from redpaxos.paxos.machines.kv.hidden import DELAY_PREFIX
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, Restore, encode
-from redpaxos.paxos.messages.local import DelayDropped, Deposed, Expired, Following, Propose
+from redpaxos.paxos.messages.local import DelayDropped, Deposed, Elected, Expired, Following, Propose
 from redpaxos.paxos.messages.log import (
     END_DUE,
     Delay,
@@ -184,6 +184,18 @@ def test_a_value_that_is_stored_just_after_an_entry_with_its_id_is_forgotten():
     leader.ask(**MAIL)
     leader.vote(until_idle=True)
     assert (leader.ids(), leader.handler.report()) == (["mail"], {})
+
+
+def test_a_new_leader_finds_a_taken_id_that_its_replica_has_not_seen(leader, monkeypatch):
+    monkeypatch.setattr("redpaxos.paxos.requests.delays._CHECK_COUNT", 2)
+    for name in "abc":
+        leader.ask(id=name, value=1, delay_ms=DAY)
+    leader.publish({"id": "mail", "value": MAIL["value"], "stream": "mails"})
+    leader.delays.taken.clear()  # As after a restart.
+    leader.handler.handle("p1", Elected(FIRST, leader.replica.next_slot))
+    for _ in range(4):
+        leader.tick(1)
+    assert list(leader.delays.ids_from("")) == ["a", "b", "c"]
 
 
 def test_a_taken_id_that_is_not_in_the_log_keeps_its_value(leader):
