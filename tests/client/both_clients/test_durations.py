@@ -122,6 +122,7 @@ def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path, redpaxos_n
     values = {"name": "n", "key": "k", "value": "v", "prefix": "p", "node": "n1", "conditions": [], "then": []}
     values |= dict.fromkeys(("token", "revision", "before", "permits", "parties"), 1) | {"revisions": [1]}
     values |= {"command": b"c", "question": b"q", "kind": Empty, "values": ["v"], "id": "i", "handler": repr}
+    values |= {"proposals": [{"value": "v"}]}
     called = {DropIn, AsyncDropIn, Redis}  # They have a test of their own.
 
     async def call(subjects, **more):
