@@ -10,6 +10,7 @@ from contextlib import contextmanager
 from datetime import UTC, datetime
 from typing import TextIO, cast
 
+from redpaxos.cli.output_thread import BackgroundFile
 from redpaxos.support.text import printable
 
 _LINE = "%(asctime)s %(levelname)s %(message)s"
@@ -88,6 +89,9 @@ class FoldingHandler(logging.StreamHandler[TextIO]):
             self._bursts[text] = (record, count + 1)
             return
         super().emit(record)
+        file = getattr(self.stream, "buffer", None)
+        if getattr(record, "may_be_last", False) and isinstance(file, BackgroundFile):
+            file.drain()
         if record.levelno >= logging.WARNING and len(self._bursts) < _WARNING_COUNT:
             # The first burst starts the one timer that ends all bursts.
             if not self._bursts:

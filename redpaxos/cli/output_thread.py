@@ -22,7 +22,7 @@ _WAITING_COUNT = 10_000
 _CATCH_UP_SECONDS = 0.1
 _ROOM_COUNT = 9_000
 _PAUSE_SECONDS = 0.05
-# How long the process waits at exit for unwritten output.
+# How long the process waits for unwritten output.
 _EXIT_SECONDS = 0.5
 
 
@@ -51,8 +51,10 @@ class BackgroundFile(io.RawIOBase):
     def __init__(self, descriptor: int) -> None:
         super().__init__()
         self._descriptor = descriptor
-        # Queued writes, usually one line each. None stops the thread.
-        self._waiting: SimpleQueue[bytes | None] = SimpleQueue()
+        # Queued writes, usually one line each. The thread sets an event when it gets there, and None stops it.
+        self._waiting: SimpleQueue[bytes | threading.Event | None] = SimpleQueue()
+        self._drained = threading.Event()
+        self._drained.set()
         self._dropped_count = 0
         self._thread = threading.Thread(target=self._write_waiting, name="redpaxos-output", daemon=True)
         self._thread.start()
@@ -94,6 +96,13 @@ class BackgroundFile(io.RawIOBase):
             time.sleep(_CATCH_UP_SECONDS)
         return self._waiting.qsize() <= _ROOM_COUNT
 
+    def drain(self) -> None:
+        """Wait briefly until the earlier writes are done. A stalled reader delays only the first such call."""
+        if self._drained.is_set():
+            self._drained.clear()
+            self._waiting.put(self._drained)
+            self._drained.wait(_EXIT_SECONDS)
+
     def finish(self) -> None:
         """Wait briefly for the queued output to be written."""
         self._waiting.put(None)
@@ -102,7 +111,10 @@ class BackgroundFile(io.RawIOBase):
     def _write_waiting(self) -> None:
         """Write queued output in order until finish() is called. Runs on the background thread."""
         while (text := self._waiting.get()) is not None:
-            self._write_now(text)
+            if isinstance(text, bytes):
+                self._write_now(text)
+            else:
+                text.set()
 
     def _write_now(self, text: bytes) -> None:
         while text:

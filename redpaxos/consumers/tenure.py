@@ -171,7 +171,6 @@ class Tenure:
             recorded = dispatcher.unrecorded.copy()
             suspected = [call for call in recorded if call.entries[0].revision in schedule.search.suspects]
             outcomes = dispatcher.late_outcomes.copy()
-        # This precedes the write, so that a log's background thread can print it before the call kills the process.
         for call in suspected:
             dispatcher.failure_log.note_suspect(call)
         written = None
