@@ -180,11 +180,11 @@ def test_the_node_outlasts_recycled_workers_and_a_reload(shop, row):
         if row.reload:
             server.send_signal(row.reload)
             eventually(lambda: has_reloaded(Path("output").read_text()), LONG_SECONDS)
+        else:
+            eventually(has_flask_restarted, LONG_SECONDS)
         version = "second" if row.loads_new_code else "first"
 
         def is_new():
-            if not row.reload and "Detected change" not in Path("output").read_text():
-                os.utime("shop.py")  # The reloader may have begun to watch only after the change.
             return shop.visit() and shop.workers[-1] not in former and shop.versions[-1] == version
 
         eventually(is_new, LONG_SECONDS)
@@ -215,6 +215,18 @@ def have_lazy_workers_loaded(output):
 def has_reloaded(output):
     """Return whether gunicorn, uvicorn or uWSGI has begun its reload."""
     return any(words in output for words in ("Hang up", "Received SIGHUP", "binary reloading"))
+
+
+def has_flask_restarted():
+    """Return whether the process with the former code has exited.
+
+    That process must get no request while it exits. A request starts a thread, and an early Python 3.11 can crash if a
+    thread starts during its shutdown, even without redpaxos.
+    """
+    _, detection, later_output = Path("output").read_text().partition("Detected change")
+    if not detection:
+        os.utime("shop.py")  # The reloader may have begun to watch only after the change.
+    return "Restarting with" in later_output
 
 
 @pytest.mark.needs("uWSGI")
