@@ -7,7 +7,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from benchmarks.conditions import gather, is_memory, load_average
+from benchmarks.conditions import gather, load_average
 from benchmarks.floor import Floor, measure_floor
 from benchmarks.measuring import Job
 from benchmarks.report import PAIR, Run
@@ -40,9 +40,9 @@ QUICK = Plan(
 )
 
 
-def run_bench(plan: Plan, report_progress: Callable[[str], None], data_directory: Path | None = None) -> Run:
+def run_bench(plan: Plan, report_progress: Callable[[str], None]) -> Run:
     """Start the systems, run the benchmark, and shut them down."""
-    directory = Path(tempfile.mkdtemp(prefix="redpaxos-bench-", dir=data_directory))
+    directory = Path(tempfile.mkdtemp(prefix="redpaxos-bench-"))
     conditions = gather(directory) | {"rounds": f"{plan.round_count} of {plan.seconds} s a case, interleaved; medians"}
     try:
         systems = [_make(kind, directory) for kind in plan.systems]
@@ -60,10 +60,6 @@ def run_bench(plan: Plan, report_progress: Callable[[str], None], data_directory
             results = run_rounds(systems, cases, plan.round_count, report_progress)
             about = {system.name: dict(system.about()) for system in systems}
         conditions["load average after"] = load_average()
-        if is_memory(directory):
-            conditions["WARNING"] = (
-                "the data lies in memory, so nothing is durable: name a directory on a disk with --data-dir"
-            )
         return Run(conditions, about, floors, results)
     finally:
         shutil.rmtree(directory, ignore_errors=True)

@@ -1,20 +1,25 @@
-"""Records the conditions of a run, which are needed to interpret its results."""
+"""Checks and records the conditions of a run, which are needed to interpret its results."""
 
 import os
 import platform
+import shutil
 import subprocess
 import sys
 from datetime import UTC, datetime
 from importlib.metadata import PackageNotFoundError, version
+from importlib.util import find_spec
 from pathlib import Path
 
-_PACKAGES = ("redpaxos", "pykka", "redis", "hiredis", "msgspec", "fakeredis", "pottery")
+import click
+
+PEER_PROGRAMS = Path(__file__).parent / "peers" / "build"
+_PACKAGES = ("redpaxos", "pykka", "redis", "hiredis", "msgspec", "fakeredis")
 
 
 def gather(data_directory: Path) -> dict[str, str]:
     """Return the conditions that are known before the run."""
     packages = {f"{name} version": found for name in _PACKAGES if (found := _version(name))}
-    return {
+    conditions = {
         "when": datetime.now(UTC).isoformat(timespec="seconds"),
         "commit": _commit(),
         "cpu": _cpu_model(),
@@ -27,6 +32,29 @@ def gather(data_directory: Path) -> dict[str, str]:
         "python": sys.version,
         **packages,
     }
+    if _file_system(data_directory) in ("tmpfs", "ramfs"):
+        conditions["WARNING"] = "the data is in memory, so a sync costs nothing: set TMPDIR to a directory on a disk"
+    return conditions
+
+
+def note(name: str, value: str) -> None:
+    """Print a condition to standard error."""
+    click.echo(f"{name:>26}  {value}", err=True)
+
+
+def require_modules(*names: str) -> None:
+    """Stop unless these modules of peers can be imported."""
+    _require([name for name in names if find_spec(name) is None])
+
+
+def require_programs(*names: str | Path) -> None:
+    """Stop unless these programs of peers can be run."""
+    _require([str(name) for name in names if shutil.which(name) is None])
+
+
+def _require(missing: list[str]) -> None:
+    if missing:
+        raise click.ClickException(f"not installed: {', '.join(missing)}; run benchmarks/peers/install.sh")
 
 
 def load_average() -> str:
@@ -36,11 +64,6 @@ def load_average() -> str:
     """
     one, five, _ = os.getloadavg()
     return f"{one:.2f} {five:.2f}"
-
-
-def is_memory(data_directory: Path) -> bool:
-    """Return whether the directory is on a memory file system, where a sync is free and meaningless."""
-    return _file_system(data_directory) in ("tmpfs", "ramfs")
 
 
 def _version(package: str) -> str:

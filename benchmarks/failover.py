@@ -5,7 +5,6 @@ round is the longest time between two responses, from just before the leader is 
 Every acknowledged write is read back at the end.
 """
 
-import shutil
 import signal
 import tempfile
 import threading
@@ -17,9 +16,7 @@ from pathlib import Path
 from statistics import median
 
 from msgspec import Struct
-from rich.console import Console
 
-from benchmarks.conditions import gather, load_average
 from benchmarks.systems.processes import ProcessError
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
@@ -36,21 +33,11 @@ _DEADLINE_SECONDS = 20.0
 class Plan(Struct, frozen=True):
     """The kind of failover, the number of rounds, and the number of outstanding writes."""
 
-    how: str = "kill"
-    round_count: int = 50
+    how: str
+    round_count: int
     outstanding: int = 16
     # The number of writes to complete before each round.
     steady_count: int = 200
-
-
-class Outcome(Struct, frozen=True):
-    """The test conditions, and the gap of each round in seconds."""
-
-    conditions: dict[str, str]
-    gaps: list[float]
-    # The number of acknowledged writes, and the number of keys whose last write was read back.
-    acknowledged_count: int
-    found_count: int
 
 
 class Load:
@@ -102,27 +89,16 @@ def running_cluster(directory: Path) -> Iterator[tuple[Cluster, Client]]:
         yield nodes, client
 
 
-def run_failover(plan: Plan, report_progress: Callable[[str], None], data_directory: Path | None = None) -> Outcome:
-    """Start a cluster, run the failovers, read all writes back, and shut down."""
-    directory = Path(tempfile.mkdtemp(prefix="redpaxos-failover-", dir=data_directory))
-    conditions = gather(directory) | {
-        "rounds": f"{plan.round_count}, by {plan.how}",
-        "outstanding": str(plan.outstanding),
-    }
-    try:
-        with running_cluster(directory) as (nodes, client):
-            with Load(nodes.url, plan.outstanding) as load:
-                gaps = []
-                for number in range(plan.round_count):
-                    report_progress(f"round {number + 1} of {plan.round_count}")
-                    gaps.append(_round(plan, nodes, client, load))
-                    report_progress(f"round {number + 1} of {plan.round_count}: {gaps[-1] * 1000:.0f} ms")
-            found = {key: read.value for key in load.acknowledged if (read := client.kv.get(key)) is not None}
-        kept = sum(int(found.get(key, b"0")) >= number for key, number in load.acknowledged.items())
-    finally:
-        shutil.rmtree(directory, ignore_errors=True)
-    conditions["load average after"] = load_average()
-    return Outcome(conditions, gaps, len(load.times), kept)
+def measure_failover(plan: Plan) -> Iterator[str]:
+    """Start a cluster, run the failovers, read all writes back, and yield the pauses."""
+    with tempfile.TemporaryDirectory() as directory, running_cluster(Path(directory)) as (nodes, client):
+        with Load(nodes.url, plan.outstanding) as load:
+            gaps = [_round(plan, nodes, client, load) for _ in range(plan.round_count)]
+        for key, number in load.acknowledged.items():
+            found = client.kv.get(key)
+            if found is None or int(found.value) < number:
+                raise ProcessError(f"the acknowledged write {number} of {key} is lost")
+    yield f"Writes pause for {median(gaps):.2f} s in the median, and {max(gaps):.2f} s at worst."
 
 
 def _round(plan: Plan, nodes: Cluster, client: Client, load: Load) -> float:
@@ -163,16 +139,3 @@ def wait_until(
         if time.monotonic() > deadline:
             raise ProcessError(f"waited {deadline_seconds:.0f} s for {what}")
         time.sleep(pause_seconds)
-
-
-def print_outcome(outcome: Outcome, console: Console) -> None:
-    """Print the test conditions and the results."""
-    for name, value in outcome.conditions.items():
-        console.print(f"{name:>26}  {value}", highlight=False)
-    gaps = sorted(outcome.gaps)
-    console.print(
-        f"\nno write was answered for, median {median(gaps) * 1000:.0f} ms, "
-        f"worst {gaps[-1] * 1000:.0f} ms, best {gaps[0] * 1000:.0f} ms; "
-        f"{outcome.acknowledged_count:,} writes were answered, and of {outcome.found_count} keys each has its last one",
-        highlight=False,
-    )

@@ -18,6 +18,7 @@ import click
 
 from benchmarks.load.steady import steady_publisher
 from benchmarks.load.wire import Wire
+from benchmarks.report import rounded
 from redpaxos.client import Client
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.servers import RedisServer
@@ -65,7 +66,7 @@ def _timed(cluster: Cluster, job: str) -> Iterator[None]:
         began = time.monotonic()
         yield
         seconds = time.monotonic() - began
-    click.echo(f"| {job} | {seconds:.1f} | {max(waits):.2f} |")
+    click.echo(f"| {job} | {rounded(seconds)} | {max(waits):.2f} s |")
 
 
 def _run(cluster: Cluster, *words: object) -> None:
@@ -96,7 +97,7 @@ def _restart_and_replace(cluster: Cluster, event_count: int) -> None:
             _await_copy(client, follower)
         cluster.kill(follower)
         shutil.rmtree(cluster.data_directory(follower))
-        with _timed(cluster, "replace a follower, until it has the log"):
+        with _timed(cluster, "[replace a follower](maintenance.md#replace-a-failed-node)"):
             cluster.start(follower, options=["--waits"])
             _run(cluster, "member", "replace", follower)
             _await_copy(client, follower)
@@ -106,23 +107,29 @@ def _restart_and_replace(cluster: Cluster, event_count: int) -> None:
 def _back_up_and_restore(cluster: Cluster, event_count: int) -> None:
     backups = cluster.directory / "backups"
     backups.mkdir()
-    with _timed(cluster, "take a full backup"):
+    with _timed(cluster, "take a full [backup](backup.md)"):
         _run(cluster, "backup", backups, "--keep", 7)
     full = max(backups.iterdir(), key=lambda path: path.stat().st_size)
-    for which in ("first", "next"):
-        with _timed(cluster, f"take the {which} incremental backup"):
-            _run(cluster, "backup", backups, "--keep", 7, "--incremental")
     with Cluster(cluster.server, cluster.directory, ["new"], "restored", forks=False) as restored:
         restored.start()
         began = time.monotonic()
         _run(restored, "restore", full)
-        click.echo(f"| restore the full backup into one node | {time.monotonic() - began:.1f} | |")
+        click.echo(f"| restore that backup into one node | {rounded(time.monotonic() - began)} | |")
         with restored.client() as client:
             _require_events(client, "new", event_count)
 
 
+def _wipe(cluster: Cluster, event_count: int) -> None:
+    with cluster.client() as client:
+        client.propose("personal", stream="erased", timeout=60)
+        client.stream("erased").erase(timeout=60)
+        with _timed(cluster, "[wipe](erasing.md#wipe-the-files) all nodes"):
+            client.wipe()
+        _require_events(client, cluster.leader(client), event_count)
+
+
 @click.command(help=__doc__)
-@click.option("--events", type=click.IntRange(_STREAM_LENGTH), default=200_000, show_default=True)
+@click.option("--events", type=click.IntRange(_STREAM_LENGTH), default=100_000, show_default=True)
 @click.option("--per-slot", type=click.IntRange(1), default=10, show_default=True, help="The most events in a slot.")
 def main(events: int, per_slot: int) -> None:
     """Print a table in Markdown."""
@@ -130,9 +137,10 @@ def main(events: int, per_slot: int) -> None:
         server.start()
         with Cluster(server, Path(directory), name="bench", forks=False) as cluster:
             _fill(cluster, events, per_slot)
-            click.echo("| job | seconds | the publisher's longest wait, s |\n|---|---|---|")
+            click.echo("| job | seconds | the writer's longest wait |\n|---|---|---|")
             _restart_and_replace(cluster, events)
             _back_up_and_restore(cluster, events)
+            _wipe(cluster, events)
 
 
 if __name__ == "__main__":

@@ -1,14 +1,13 @@
 """Simulates network latency with a relay that delays all traffic.
 
 The relay is a separate process, because not every kernel has netem. It shares the cores with the systems under test, so
-measure_link() reports the delay that it actually adds. A run with such links first moves to its own network namespace.
+added_seconds() reports the delay that it actually adds.
 """
 
 import ctypes
 import os
 import select
 import socket
-import subprocess
 import sys
 import time
 from collections import deque
@@ -16,33 +15,13 @@ from collections.abc import Callable
 from pathlib import Path
 from statistics import median
 
-from msgspec import Struct
-
 from benchmarks.load.wire import connect
-from benchmarks.systems.processes import Child, cpu_seconds_of
+from benchmarks.systems.processes import Child
 from tests.helpers.servers import RedisServer
 
-_CLONE_NEWNET = 0x40000000
 _PR_SET_TIMERSLACK = 29
 _CHUNK_BYTES = 256 * 1024
 _PING_COUNT = 300
-
-
-class Link(Struct, frozen=True):
-    """The configured one-way delay, the measured delay, and the relay's CPU time per message, in seconds."""
-
-    asked: float
-    added: float
-    cpu: float
-
-
-def enter_own_network() -> None:
-    """Move this thread and its future children to a new network namespace, which has only a loopback."""
-    if ctypes.CDLL(None, use_errno=True).unshare(_CLONE_NEWNET):
-        raise OSError(
-            f"delayed links need a network namespace, which only root can make: {os.strerror(ctypes.get_errno())}"
-        )
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
 
 
 class RelayProcess(Child):
@@ -50,7 +29,6 @@ class RelayProcess(Child):
 
     def __init__(self, delay_seconds: float, log: Path) -> None:
         super().__init__([sys.executable, "-m", "benchmarks.links", str(delay_seconds)], log, talks=True)
-        self.delay_seconds = delay_seconds
 
     def route(self, port: int) -> int:
         """Return a port that forwards to `port`, with the delay in each direction."""
@@ -61,16 +39,14 @@ class RelayProcess(Child):
         return int(answer)
 
 
-def measure_link(relay: RelayProcess) -> Link:
-    """Ping a Redis server alternately directly and through the relay."""
+def added_seconds(relay: RelayProcess) -> float:
+    """Return the delay in one direction, by pinging a Redis server directly and through the relay in turn."""
     with (
         RedisServer() as server,
         connect(server.url) as direct,
         connect(f"redis://127.0.0.1:{relay.route(server.port)}") as relayed,
     ):
-        before = cpu_seconds_of(relay.pid)
-        added = median(_ping(relayed) - _ping(direct) for _ in range(_PING_COUNT))
-        return Link(relay.delay_seconds, added / 2, (cpu_seconds_of(relay.pid) - before) / (2 * _PING_COUNT))
+        return median(_ping(relayed) - _ping(direct) for _ in range(_PING_COUNT)) / 2
 
 
 def _ping(connection: socket.socket) -> float:

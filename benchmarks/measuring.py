@@ -18,14 +18,13 @@ _NANO = 1e9
 class Job(Struct, frozen=True):
     """The task of one load process: keep `outstanding` commands in flight for `seconds`."""
 
-    # "log", "put", "read", "decree", or another operation that the system supports.
+    # "log", "put", "decree" or "lock".
     load: str
     outstanding: int
     seconds: float
     value_bytes: int = 64
     # "each": one message per command. "together": all pending commands in one message. "client": threads that use
-    # redpaxos.Client. "processes": one process with a Client per outstanding command. "unconfirmed": like "client", but
-    # locks do not wait for their release to be confirmed.
+    # redpaxos.Client.
     style: str = "each"
     # The prefix of every id and name. It is unique per measurement, but shared by competing clients.
     prefix: str = ""

@@ -14,12 +14,11 @@ from benchmarks.floor import HOP_COUNT, Floor
 from benchmarks.rounds import Result
 
 PAIR = ("redpaxos, TCP, one server", "redpaxos, TCP, two servers")
-_LOADS = {"log": "log", "put": "puts", "read": "reads", "decree": "decrees", "lock": "locks"}
+_LOADS = {"log": "log", "put": "puts", "decree": "decrees"}
 _STYLES = {"each": "messages"}
 _LEGEND = """
-log: commands appended to one log. puts: keys written, in a session where there are sessions. reads: linearizable reads
-of a key.
-decrees: named things decided once; three clients compete for the same names. locks: one taken and released.
+log: commands appended to one log. puts: keys written, in a session.
+decrees: named things decided once; three clients compete for the same names.
 client: threads that call redpaxos.Client; messages: each command a message of its own; together: what waits in one
 message.
 3 × 10: three client processes with 10 outstanding each. load CPU: the busiest load process's share of a core; near 100
@@ -39,7 +38,7 @@ class Run(Struct, frozen=True):
     results: list[Result]
 
 
-def write_json(run: Struct | Mapping[str, Struct], path: Path) -> None:
+def write_json(run: Run, path: Path) -> None:
     """Write the whole run as JSON, including every round."""
     path.parent.mkdir(parents=True, exist_ok=True)
     path.write_bytes(msgspec.json.format(msgspec.json.encode(run), indent=1) + b"\n")
@@ -140,3 +139,20 @@ def markdown(headings: Sequence[str], rows: Sequence[Sequence[str]]) -> str:
 def milliseconds(seconds: float) -> str:
     """Format a duration in milliseconds, with only its significant digits."""
     return "–" if math.isinf(seconds) else f"{seconds * 1e3:.3g}" if seconds < 1 else f"{seconds * 1e3:.0f}"
+
+
+def rounded(figure: float) -> str:
+    """Return a figure with two significant digits."""
+    short = float(f"{figure:.2g}")
+    return f"{short:,.0f}" if short >= 10 else f"{short:#.2g}"
+
+
+def ratio(numerators: Sequence[float], denominators: Sequence[float]) -> str:
+    """Return the median and the range of the rounds' ratios."""
+    ratios = [above / below if below else math.inf for above, below in zip(numerators, denominators, strict=True)]
+    return f"{rounded(median(ratios))} ({rounded(min(ratios))} to {rounded(max(ratios))})"
+
+
+def short_version(version: str) -> str:
+    """Return the major and minor parts of a version."""
+    return ".".join(version.split(".")[:2])

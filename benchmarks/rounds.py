@@ -1,14 +1,13 @@
 """Runs the rounds of a benchmark. Each round measures every case of every system once."""
 
 import secrets
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 
 from msgspec import Struct, structs
 
 from benchmarks.measuring import Job, Measured, Summary, summarise
 from benchmarks.systems.base import System, measure
-from benchmarks.systems.processes import ProcessError
 
 
 class Case(Struct, frozen=True):
@@ -42,13 +41,8 @@ def run_rounds(
     cases: Sequence[Case],
     round_count: int,
     report_progress: Callable[[str], None],
-    *,
-    peers: Collection[str] = (),
 ) -> list[Result]:
-    """Measure every case in each round. `report_progress` receives progress messages.
-
-    If one of the `peers` exits or stops responding, all of its cases are omitted.
-    """
+    """Measure every case in each round. `report_progress` receives progress messages."""
     by_name = {system.name: system for system in systems}
     found: list[list[Measured]] = [[] for _ in cases]
     for number in range(round_count):
@@ -57,21 +51,10 @@ def run_rounds(
         if number % 2:
             turns.reverse()
         for case, rounds in turns:
-            if case.system not in by_name:
-                continue
             report_progress(f"round {number + 1} of {round_count}: {case.system}, {describe(case)}")
             job = structs.replace(case.job, prefix=secrets.token_hex(4))
-            try:
-                rounds.append(measure(by_name[case.system], job, case.clients))
-            except ProcessError:
-                if case.system not in peers:
-                    raise
-                by_name.pop(case.system).close()
-    return [
-        Result(case, summarise(rounds), rounds)
-        for case, rounds in zip(cases, found, strict=True)
-        if case.system in by_name
-    ]
+            rounds.append(measure(by_name[case.system], job, case.clients))
+    return [Result(case, summarise(rounds), rounds) for case, rounds in zip(cases, found, strict=True)]
 
 
 def describe(case: Case) -> str:

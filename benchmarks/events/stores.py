@@ -11,9 +11,8 @@ from typing import TYPE_CHECKING, Any, Protocol
 import msgspec
 
 import redpaxos
-from benchmarks.log.base import retry
 from benchmarks.systems.base import direct
-from benchmarks.systems.processes import Child, free_ports
+from benchmarks.systems.processes import Child, free_ports, retry
 from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
 from redpaxos.client import Client
 
@@ -40,6 +39,7 @@ CREATE TABLE event (
 class EventStore(Protocol):
     """What an event-sourced application needs."""
 
+    name: str
     about: str
 
     def append(self, streams: Sequence[str], version: int, value: Any) -> None:
@@ -48,14 +48,12 @@ class EventStore(Protocol):
     def load(self, stream: str) -> Iterable[Event]:
         """Return the events of one stream."""
 
-    def log(self) -> Iterable[Event]:
-        """Return all events in the order of their appends."""
-
 
 class _RedpaxosStore:
+    name = "three nodes"
+
     def __init__(self, client: Client, about: str) -> None:
         self._client = client
-        self._first_revision = client.end_revision()  # The cluster was probed with an entry.
         self.about = about
 
     def append(self, streams: Sequence[str], version: int, value: Any) -> None:
@@ -65,13 +63,11 @@ class _RedpaxosStore:
     def load(self, stream: str) -> Iterable[Event]:
         return ((entry.stream, entry.version, entry.value) for entry in self._client.stream(stream).read())
 
-    def log(self) -> Iterable[Event]:
-        return ((entry.stream, entry.version, entry.value) for entry in self._client.log(self._first_revision))
-
 
 class _PostgresStore:
     def __init__(self, connection: "psycopg.Connection[Any]", about: str) -> None:
         self._execute = connection.execute
+        self.name = f"PostgreSQL {connection.info.server_version // 10_000}"
         self.about = about
 
     def append(self, streams: Sequence[str], version: int, value: Any) -> None:
@@ -81,13 +77,6 @@ class _PostgresStore:
     def load(self, stream: str) -> Iterable[Event]:
         query = "SELECT stream, version, value FROM event WHERE stream = %s ORDER BY version"
         return self._execute(query, [stream]).fetchall()
-
-    def log(self) -> Iterable[Event]:
-        query = "SELECT revision, stream, version, value FROM event WHERE revision > %s ORDER BY revision LIMIT 1000"
-        last_revision = 0
-        while page := self._execute(query, [last_revision]).fetchall():
-            yield from (row[1:] for row in page)
-            last_revision = page[-1][0]
 
 
 @contextmanager
@@ -134,6 +123,4 @@ def postgres_store(directory: Path, programs: Path) -> Iterator[EventStore]:
         connection.execute(_SCHEMA)
         version = connection.info.parameter_status("server_version")
         about = f"{version}, psycopg {psycopg.__version__} ({psycopg.pq.__impl__})"
-        if psycopg.pq.__impl__ == "python":
-            about += "; WARNING: this driver is slow, so install psycopg[binary] for a fair comparison"
         yield _PostgresStore(connection, about)

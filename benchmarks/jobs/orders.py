@@ -1,22 +1,30 @@
 """Publish numbered orders, and check that a worker handles each of them once."""
 
+import json
 import mmap
 import sys
 import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from benchmarks.jobs.systems import JobSystem
+from benchmarks.documents import order_document
+from benchmarks.jobs.systems import JobSystem, Order
 from benchmarks.jobs.workers import CALLS_VARIABLE, SLOT, URL_VARIABLE, map_slots, offset_of
-from benchmarks.log.base import retry
-from benchmarks.systems.checkout import THIS_CHECKOUT
-from benchmarks.systems.processes import Child, ProcessError
+from benchmarks.systems.processes import IN_CHECKOUT, Child, ProcessError, retry
+
+# The contents of orders of 70 bytes, 1 KiB and 4 KiB. An order's number and time take the other 45 bytes.
+SMALL: Order = {"item": "tea", "quantity": 2}
+USUAL: Order = json.loads(order_document(1024 - 45))
+LARGE: Order = json.loads(order_document(4096 - 45))
 
 _PIPELINE_COUNT = 1000
+# Publishers to redpaxos and JetStream await no answer, and both systems drop what overflows their buffers.
+_WINDOW_COUNT = 5000
 _POLL_SECONDS = 0.002
-_TIMEOUT_SECONDS = 120.0
+_TIMEOUT_SECONDS = 30.0
 
 
 class Call(NamedTuple):
@@ -29,7 +37,7 @@ class Call(NamedTuple):
 
 
 class Orders:
-    """The orders of one system. At most `capacity` of them may be published between two calls of await_calls()."""
+    """The orders of one system. At most `capacity` of them may be published before their calls are returned."""
 
     def __init__(self, system: JobSystem, directory: Path, capacity: int) -> None:
         self._system = system
@@ -47,37 +55,53 @@ class Orders:
     @contextmanager
     def worker(self) -> Iterator[Child]:
         """Run the system's worker."""
-        variables = {URL_VARIABLE: self._system.url, CALLS_VARIABLE: self._file, **self._system.environment}
-        command = [*THIS_CHECKOUT.prefix, *(f"{name}={value}" for name, value in variables.items())]
+        command = [*IN_CHECKOUT, f"{URL_VARIABLE}={self._system.url}", f"{CALLS_VARIABLE}={self._file}"]
         command += [sys.executable, "-m", *self._system.worker]
         with closing(Child(command, self._directory / "worker.log")) as worker:
             yield worker
 
-    def publish(self, count: int) -> None:
-        """Publish the next orders as fast as possible."""
-        numbers = range(self._sent_count, self._sent_count + count)
-        self._sent_count += count
+    def store(self, count: int) -> None:
+        """Publish the next orders while no worker runs, and wait until they are stored."""
         for first in range(0, count, _PIPELINE_COUNT):
-            order = {"item": "tea", "sent_at": time.monotonic()}
-            self._system.publish([order | {"number": each} for each in numbers[first : first + _PIPELINE_COUNT]])
+            self._publish(min(_PIPELINE_COUNT, count - first), USUAL)
+            retry(lambda: self._system.has_stored(self._sent_count), "all published orders are stored")
 
-    def await_storage(self) -> None:
-        """Wait until all published orders are stored."""
-        retry(lambda: self._system.has_stored(self._sent_count), "all published orders are stored")
+    def handle(self, count: int, worker: Child, content: Order = USUAL) -> list[Call]:
+        """Publish the next orders as fast as the window allows, and return their calls."""
+        for first in range(0, count, _PIPELINE_COUNT):
+            if first >= _WINDOW_COUNT:
+                self._await_call(self._sent_count - _WINDOW_COUNT, worker)
+            self._publish(min(_PIPELINE_COUNT, count - first), content)
+        return self.await_calls(worker)
 
     def await_calls(self, worker: Child) -> list[Call]:
         """Wait until all published orders are handled, and return the calls that have not been returned yet."""
         numbers = range(self.handled_count, self._sent_count)
-        deadline = time.monotonic() + _TIMEOUT_SECONDS
         # The last order comes first, so that this process is nearly idle while the worker is busy.
         for number in reversed(numbers):
-            while not _call_of(number, self._slots).call_count:
-                worker.check()
-                if time.monotonic() > deadline:
-                    raise worker.fail(f"it has not handled order {number}")
-                time.sleep(_POLL_SECONDS)
+            self._await_call(number, worker)
         self.handled_count = self._sent_count
         return take_calls(numbers, self._slots)
+
+    def _publish(self, count: int, content: Order) -> None:
+        order = content | {"sent_at": time.monotonic()}
+        self._system.publish([order | {"number": self._sent_count + each} for each in range(count)])
+        self._sent_count += count
+
+    def _await_call(self, number: int, worker: Child) -> None:
+        deadline = time.monotonic() + _TIMEOUT_SECONDS
+        while not _call_of(number, self._slots).call_count:
+            worker.check()
+            if time.monotonic() > deadline:
+                raise worker.fail(f"it has not handled order {number}")
+            time.sleep(_POLL_SECONDS)
+
+
+@contextmanager
+def orders_of(system: JobSystem, capacity: int) -> Iterator[Orders]:
+    """Return the orders of a running system, with their files in a temporary directory."""
+    with TemporaryDirectory() as directory, closing(Orders(system, Path(directory).resolve(), capacity)) as orders:
+        yield orders
 
 
 def take_calls(numbers: range, slots: mmap.mmap) -> list[Call]:

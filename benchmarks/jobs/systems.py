@@ -1,66 +1,99 @@
 """Start each system's servers, and publish orders to them."""
 
-import json
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import closing, contextmanager
+from contextlib import AbstractContextManager, closing, contextmanager
+from functools import partial
 from importlib import import_module
 from importlib.metadata import version
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any, NamedTuple
 
 import redis
+from msgspec.json import encode
 
 import redpaxos
-from benchmarks.jobs.workers import FETCH_COUNT
-from benchmarks.log.jetstream import JetStreamLog
+from benchmarks.conditions import note
+from benchmarks.report import short_version
 from benchmarks.systems.base import direct
-from benchmarks.systems.redis_always import SYNCED, server_version
-from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster
-from tests.helpers.cluster import ACTORS
+from benchmarks.systems.jetstream import JetStreamCluster
+from benchmarks.systems.redpaxos_cluster import CLUSTER, RedpaxosCluster, server_version
+from tests.helpers.cluster import ACTORS, NODES
 from tests.helpers.servers import RedisServer
 
 Order = dict[str, Any]
 
 _WORKERS = "benchmarks.jobs.workers"
+_CUSTOMER_COUNT = 1000
 _DRAMATIQ_PUBLISHER_COUNT = 8
+_SYNCED = ("--appendonly", "yes", "--appendfsync", "always")
 
 
 class JobSystem(NamedTuple):
     """Running servers, without a worker."""
 
+    name: str  # A peer's name includes its version.
     about: str
     url: str
     pids: list[int]
     worker: list[str]  # The arguments of `python -m`.
     publish: Callable[[list[Order]], None]
-    # Whether this many orders are stored. A system whose publish() waits for that need not check.
+    # Whether exactly this many orders are stored. A system whose publish() waits for that need not check.
     has_stored: Callable[[int], bool] = lambda count: True
-    environment: Mapping[str, str] = {}  # The worker's additional variables.
+
+
+OpenSystem = Callable[[Path], AbstractContextManager[JobSystem]]
+
+
+def id_of(order: Order) -> str:
+    """Return the id by which a repeated order is detected."""
+    return f"order-{order['number']}"
+
+
+def stream_of(order: Order) -> str:
+    """Return the stream of the order's customer."""
+    return f"customer/{order['number'] % _CUSTOMER_COUNT}"
+
+
+def subject_of(order: Order) -> str:
+    """Return JetStream's subject for the order's customer."""
+    return f"customer.{order['number'] % _CUSTOMER_COUNT}"
+
+
+def proposal_of(order: Order) -> dict[str, Any]:
+    """Return the order as a proposal."""
+    return {"id": id_of(order), "stream": stream_of(order), "value": order}
 
 
 @contextmanager
-def redpaxos_system(directory: Path) -> Iterator[JobSystem]:
-    """Run six actors. The worker is `consumer run --handler`."""
-    worker = ["consumer", "run", "kitchen", "--handler", f"{_WORKERS}.actor:Kitchen"]
-    worker += ["--prefix", "order/", "--concurrency", "1", "--attempts", "3", "--retry-parked", "60"]
+def running(open_system: OpenSystem) -> Iterator[JobSystem]:
+    """Run a system from scratch, and delete its data afterwards."""
+    with TemporaryDirectory(prefix="redpaxos-bench-") as directory, open_system(Path(directory).resolve()) as system:
+        note(system.name, system.about)
+        yield system
+
+
+@contextmanager
+def _redpaxos_system(directory: Path, name: str, layout: str) -> Iterator[JobSystem]:
+    worker = ["redpaxos", "consumer", "run", "kitchen", "--handler", f"{_WORKERS}.actor:Kitchen"]
 
     def publish(orders: list[Order]) -> None:
         pipeline = server.pipeline(transaction=False)
         for order in orders:
-            proposal = {"id": f"order-{order['number']}", "stream": f"order/{order['number']}", "value": order}
-            pipeline.publish(f"redpaxos:{CLUSTER}:propose", json.dumps(proposal))
+            pipeline.publish(f"redpaxos:{CLUSTER}:propose", encode(proposal_of(order)))
         pipeline.execute()
 
-    with closing(RedpaxosCluster(directory / "actors", route=direct, client_count=0, layout=ACTORS)) as cluster:
+    with closing(RedpaxosCluster(directory / "cluster", route=direct, client_count=0, layout=layout)) as cluster:
         cluster.open()
         with redis.Redis.from_url(cluster.url) as server, redpaxos.connect(cluster.url, cluster=CLUSTER) as client:
-            first_revision = client.end_revision()
+            first_revision = client.end_revision()  # The cluster was probed with an entry.
             yield JobSystem(
+                name,
                 ", ".join(cluster.about().values()),
                 cluster.url,
                 [pid for pids in cluster.processes().values() for pid in pids],
-                ["redpaxos", *worker, "--cluster", CLUSTER, "--redis", cluster.url],
+                [*worker, "--from", str(first_revision), "--cluster", CLUSTER, "--redis", cluster.url],
                 publish,
                 lambda count: client.end_revision() == first_revision + count,
             )
@@ -73,22 +106,21 @@ def streams_system(directory: Path) -> Iterator[JobSystem]:
     def publish(orders: list[Order]) -> None:
         pipeline = client.pipeline(transaction=False)
         for order in orders:
-            pipeline.xadd("orders", {"order": json.dumps(order)})
+            pipeline.xadd("orders", {"order": encode(order)})
         pipeline.execute()
 
-    with RedisServer(*SYNCED, "--dir", str(directory)) as server, redis.Redis.from_url(server.url) as client:
+    with RedisServer(*_SYNCED, "--dir", str(directory)) as server, redis.Redis.from_url(server.url) as client:
         client.xgroup_create("orders", "kitchen", mkstream=True)
-        about = f"{server_version(server)}, one server, appendfsync always"
-        yield JobSystem(about, server.url, [server.pid], [f"{_WORKERS}.streams"], publish)
+        product, number = server_version(server).split()
+        name = f"{product} Streams {short_version(number)}"
+        yield JobSystem(
+            name, f"{number}, appendfsync always", server.url, [server.pid], [f"{_WORKERS}.streams"], publish
+        )
 
 
 @contextmanager
-def dramatiq_system(directory: Path, *, has_defaults: bool) -> Iterator[JobSystem]:
-    """Run one Redis as Dramatiq's broker. The worker has Dramatiq's defaults, or makes one call at a time.
-
-    By default, a worker prefetches two messages for each thread, and sleeps whenever it holds that many. A single
-    thread would then be idle most of the time, so it gets a larger prefetch.
-    """
+def dramatiq_system(directory: Path) -> Iterator[JobSystem]:
+    """Run one Redis as Dramatiq's broker."""
     dramatiq = import_module("dramatiq")
 
     def publish(orders: list[Order]) -> None:
@@ -97,45 +129,58 @@ def dramatiq_system(directory: Path, *, has_defaults: bool) -> Iterator[JobSyste
         each_of = map if len(messages) == 1 else pool.map
         list(each_of(broker.enqueue, messages))
 
-    worker = ["dramatiq", f"{_WORKERS}.tasks:set_up"]
-    environment = {}
-    settings = "default processes, threads and prefetch"
-    if not has_defaults:
-        worker += ["--processes", "1", "--threads", "1"]
-        environment["dramatiq_queue_prefetch"] = str(FETCH_COUNT)
-        settings = f"one thread, a prefetch of {FETCH_COUNT}"
     with (
-        RedisServer(*SYNCED, "--dir", str(directory)) as server,
+        RedisServer(*_SYNCED, "--dir", str(directory)) as server,
         redis.Redis.from_url(server.url) as client,
         ThreadPoolExecutor(_DRAMATIQ_PUBLISHER_COUNT) as pool,
     ):
         broker = import_module("dramatiq.brokers.redis").RedisBroker(client=client)
-        about = f"{version('dramatiq')}, {settings}, one server, appendfsync always"
-        yield JobSystem(about, server.url, [server.pid], worker, publish, environment=environment)
+        name = f"Dramatiq {short_version(version('dramatiq'))}"
+        about = f"{version('dramatiq')}, {server_version(server)}, appendfsync always"
+        yield JobSystem(name, about, server.url, [server.pid], ["dramatiq", f"{_WORKERS}.tasks:set_up"], publish)
 
 
 @contextmanager
-def jetstream_system(directory: Path, program: str) -> Iterator[JobSystem]:
-    """Run three NATS servers with a durable consumer."""
-
+def _jetstream_system(directory: Path, *, is_synced: bool) -> Iterator[JobSystem]:
     def publish(orders: list[Order]) -> None:
         messages = [b"PONG\r\n"]  # Nothing reads the server's PING.
         for order in orders:
-            headers = b"NATS/1.0\r\nNats-Msg-Id: order-%d\r\n\r\n" % order["number"]
-            content = headers + json.dumps(order).encode()
-            messages.append(b"HPUB log %d %d\r\n%b\r\n" % (len(headers), len(content), content))
+            headers = f"NATS/1.0\r\nNats-Msg-Id: {id_of(order)}\r\n\r\n".encode()
+            content = headers + encode(order)
+            subject = subject_of(order).encode()
+            messages.append(b"HPUB %b %d %d\r\n%b\r\n" % (subject, len(headers), len(content), content))
         connection.sendall(b"".join(messages))
 
-    with closing(JetStreamLog(directory / "servers", program)) as log:
-        log.open()
-        log.add_consumer("kitchen")
-        earlier_count = log.entry_count()
-        with log.connect() as connection:
+    with closing(JetStreamCluster(directory / "servers", is_synced=is_synced)) as cluster:
+        cluster.open()
+        cluster.add_consumer("kitchen")
+        earlier_count = cluster.entry_count()
+        with cluster.connect() as connection:
             yield JobSystem(
-                ", ".join(log.about().values()),
-                log.url,
-                log.pids,
+                f"JetStream {short_version(cluster.version)}{', synced' if is_synced else ''}",
+                f"nats-server {cluster.version}, nats-py {version('nats-py')}",
+                cluster.url,
+                cluster.pids,
                 [f"{_WORKERS}.jetstream"],
                 publish,
-                lambda count: log.entry_count() == earlier_count + count,
+                lambda count: cluster.entry_count() == earlier_count + count,
             )
+
+
+actors_system = partial(_redpaxos_system, name="six actors", layout=ACTORS)
+nodes_system = partial(_redpaxos_system, name="three nodes", layout=NODES)
+jetstream_system = partial(_jetstream_system, is_synced=False)
+synced_jetstream_system = partial(_jetstream_system, is_synced=True)
+
+
+def in_rounds(
+    systems: Sequence[OpenSystem], round_count: int, measure: Callable[[JobSystem], dict[str, float]]
+) -> dict[str, dict[str, list[float]]]:
+    """Run one system at a time, in alternating order. Return each round's figure by system and load."""
+    figures: dict[str, dict[str, list[float]]] = {}
+    for number in range(round_count):
+        for open_system in reversed(systems) if number % 2 else systems:
+            with running(open_system) as system:
+                for load, figure in measure(system).items():
+                    figures.setdefault(system.name, {}).setdefault(load, []).append(figure)
+    return figures

@@ -16,10 +16,6 @@ def make_load(kind: str, arguments: list[str]) -> Load:
             from benchmarks.load.in_process import InProcessLoad
 
             return InProcessLoad(*arguments)
-        case "redis":
-            from benchmarks.load.redis_load import RedisLoad
-
-            return RedisLoad(*arguments)
         case "redlock":
             from benchmarks.load.redlock_load import RedlockLoad
 

@@ -28,12 +28,11 @@ LOCATE_SECONDS = 0.25
 class Participant:
     """A client's identity on the wire: its name and its frame sequence numbers."""
 
-    def __init__(self, cluster: str, secret: bytes = b"") -> None:
+    def __init__(self, cluster: str) -> None:
         self.name = f"load-{secrets.token_hex(6)}"
-        self.is_signed = bool(secret)
         self._cluster = cluster
         self._channels = Channels(cluster)
-        self._codec = Codec(cluster, secret)
+        self._codec = Codec(cluster, b"")
         self._incarnation = secrets.randbits(60)
         self._sent_count: Counter[str] = Counter()
         self.incoming = self._channels.incoming(self.name)

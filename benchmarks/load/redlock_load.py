@@ -1,17 +1,13 @@
 """A load generator for pottery's Redlock, with one thread per lock that repeatedly acquires and releases it."""
 
 import time
-from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
-from functools import partial
 from importlib import import_module
 from typing import Any
 
 import redis
 
 from benchmarks.load.base import Window
-from benchmarks.load.client_processes import run_in_processes
 from benchmarks.load.cpu import CpuClock, watch
 from benchmarks.measuring import Job, Sample, histogram
 
@@ -23,13 +19,10 @@ class RedlockLoad:
     """A load generator with one client per server."""
 
     def __init__(self, *urls: str) -> None:
-        self._urls = urls
         self._servers = [redis.Redis.from_url(url) for url in urls]
 
     def run(self, job: Job) -> Sample:
         """Acquire and release uncontended locks in a loop."""
-        if job.style == "processes":
-            return run_in_processes(job, partial(_open_lock, self._urls), __name__)
         window = Window(job, time.perf_counter())
         cpu = CpuClock(window)
         locks = [Redlock(key=f"{job.prefix}-{number}", masters=self._servers) for number in range(job.outstanding)]
@@ -45,11 +38,6 @@ class RedlockLoad:
         """Close the connections."""
         for server in self._servers:
             server.close()
-
-
-@contextmanager
-def _open_lock(urls: tuple[str, ...], name: str) -> Iterator[Callable[[], None]]:
-    yield partial(_loop, Redlock(key=name, masters=[redis.Redis.from_url(url) for url in urls]))
 
 
 def _loop(lock: Any) -> None:

@@ -1,57 +1,40 @@
 """Load generators for redpaxos: over raw sockets, over any transport, and through the public client."""
 
-import itertools
 import threading
 import time
-from collections.abc import Callable, Iterator
-from concurrent.futures import Future, ThreadPoolExecutor
-from contextlib import contextmanager
-from functools import partial
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 
 from msgspec import Raw
 
 from benchmarks.load.base import Window
-from benchmarks.load.client_processes import run_in_processes
 from benchmarks.load.closed_loop import ClosedLoop, Participant
 from benchmarks.load.cpu import CpuClock, watch
 from benchmarks.load.session_loop import SessionLoop
 from benchmarks.load.wire import Wire
 from benchmarks.measuring import Job, Sample, histogram
 from redpaxos.client import Client
-from redpaxos.kv import Put
-from redpaxos.paxos.machines.kv.messages import KeyValueResult
 from redpaxos.transport.base import Transport
 from redpaxos.transport.open import open_transport
 
 _DRAIN_SECONDS = 3.0
-# A client that repeatedly loses a race is slow, but should not abort the run.
-_CONTENDED_SECONDS = 60.0
 _POLL_SECONDS = 0.1
 
 
 class SocketLoad:
-    """A single-threaded load generator with two sockets. `secret` is in hexadecimal."""
+    """A single-threaded load generator with two sockets."""
 
-    def __init__(self, url: str, cluster: str, secret: str = "") -> None:
+    def __init__(self, url: str, cluster: str) -> None:
         self._url = url
         self._cluster = cluster
-        self._secret = bytes.fromhex(secret)
-        self._participant = Participant(cluster, self._secret)
+        self._participant = Participant(cluster)
         self._wire = Wire(url.split(maxsplit=1)[0], self._participant.incoming)
         self._client: Client | None = None
 
     def run(self, job: Job) -> Sample:
         """Run a job, sending one new command for each response."""
-        if job.style == "processes":
-            return run_in_processes(
-                job,
-                partial(_open_cycle, job, self._url, self._cluster, self._secret),
-                __name__,
-                "redpaxos.transport.redis.threaded",
-            )
-        if job.style in ("client", "unconfirmed"):
-            client = self._shared_client()
-            return run_futures(client, job) if job.load == "put" and job.outstanding > 1 else run_threads(client, job)
+        if job.style == "client":
+            return run_threads(self._shared_client(), job)
         window = Window(job, time.perf_counter())
         loop = make_loop(self._participant, job, window)
         cpu = CpuClock(window)
@@ -74,7 +57,7 @@ class SocketLoad:
 
     def _shared_client(self) -> Client:
         if self._client is None:
-            self._client = Client(open_transport(self._url), self._cluster, secret=self._secret)
+            self._client = Client(open_transport(self._url), self._cluster)
         return self._client
 
 
@@ -120,64 +103,9 @@ class TransportLoad:
             self._transport.publish(target, frame)
 
 
-@contextmanager
-def _open_cycle(job: Job, url: str, cluster: str, secret: bytes, name: str) -> Iterator[Callable[[], None]]:
-    """Each client has its own lock and key. All share one counter and one queue."""
-
-    def cycle() -> None:
-        if job.load == "lock":
-            with client.lock(name):
-                pass
-        elif job.load == "put":
-            client.kv.put(name, value)
-        elif job.load == "counter":
-            counter.add(1)
-        else:
-            queue.put(value)
-            queue.get().done()
-
-    value = b"v" * job.value_bytes
-    with Client(open_transport(url), cluster, secret=secret, timeout=_CONTENDED_SECONDS) as client:
-        counter, queue = client.counter(job.prefix), client.queue(job.prefix)
-        yield cycle
-
-
 def make_loop(participant: Participant, job: Job, window: Window) -> ClosedLoop | SessionLoop:
     """Return the loop that implements a job."""
-    return (
-        SessionLoop(participant, job, window) if job.load in ("put", "read") else ClosedLoop(participant, job, window)
-    )
-
-
-def run_futures(client: Client, job: Job) -> Sample:
-    """Keep the job's number of puts in flight, submitting a new one whenever one completes."""
-    window = Window(job, time.perf_counter())
-    cpu = CpuClock(window)
-    value = b"v" * job.value_bytes
-    numbers = itertools.count()
-    ended = threading.Semaphore(0)
-
-    def submit_next() -> None:
-        sent_at = time.perf_counter()
-        client.kv.submit(Put(f"{job.prefix}-{next(numbers)}", value)).add_done_callback(
-            lambda written: on_done(written, sent_at)
-        )
-
-    def on_done(written: Future[KeyValueResult], sent_at: float) -> None:
-        if written.exception() is None:
-            window.answered(sent_at, time.perf_counter())
-        if time.perf_counter() < window.end:
-            submit_next()
-        else:
-            ended.release()
-
-    for _ in range(job.outstanding):
-        submit_next()
-    watch(cpu, window)
-    for _ in range(job.outstanding):
-        ended.acquire()
-    found = window.latencies
-    return Sample(len(found), job.seconds, window.total, histogram(found), cpu.seconds)
+    return SessionLoop(participant, job, window) if job.load == "put" else ClosedLoop(participant, job, window)
 
 
 def run_threads(client: Client, job: Job) -> Sample:
@@ -196,7 +124,7 @@ def run_threads(client: Client, job: Job) -> Sample:
             elif job.load == "put":
                 client.kv.put(name, b"v" * job.value_bytes)
             elif job.load == "lock":
-                with client.lock(f"{job.prefix}-{thread}", confirm_release=job.style != "unconfirmed"):
+                with client.lock(f"{job.prefix}-{thread}"):
                     pass
             else:
                 client.decide(name, value)

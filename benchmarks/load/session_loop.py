@@ -1,4 +1,4 @@
-"""A closed loop over a session: exactly-once puts to the key-value store, or linearizable reads of one key.
+"""A closed loop over a session: exactly-once puts to the key-value store.
 
 It does no I/O: the caller passes in received frames, and sends the frames that refill() and overdue() return. A retried
 put keeps its number, so it is executed only once.
@@ -13,10 +13,9 @@ from benchmarks.load.stencil import MARKS, packed, stencil
 from benchmarks.measuring import Job, Sample, histogram
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, Put, encode
-from redpaxos.paxos.messages.reads import Answer, Read
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
 from redpaxos.paxos.messages.wire import Call, CallDeclined, FindLeader, LeaderInfo, ResultKind, Results, WireMessage
-from redpaxos.paxos.values import OpenSession, Operations, merge_operations
+from redpaxos.paxos.values import OpenSession, Operations
 
 _EXPIRY_MILLISECONDS = 60_000
 _KEY_COUNT = 100_000
@@ -25,13 +24,12 @@ _DIGITS = "#digits#"
 
 
 class SessionLoop:
-    """Runs one job of puts or reads against the leader."""
+    """Runs one job of puts against the leader."""
 
     def __init__(self, participant: Participant, job: Job, window: Window) -> None:
         self._participant = participant
         self._job = job
         self._window = window
-        self._query = encode(Get("read"))
         self._put = stencil(encode(Put(f"{job.prefix}-{_DIGITS}", b"v" * job.value_bytes)), [_DIGITS.encode()])
         # The target of operations, once its incarnation is known; empty until a leader is known.
         self._leader = ""
@@ -72,11 +70,6 @@ class SessionLoop:
                                 self._answered(number, now)
                         else:
                             raise RuntimeError(f"operation {result.number}: {result.kind.name} {result.bodies!r}")
-                case Answer(number, known):
-                    if known:
-                        self._answered(number, now)
-                    else:
-                        self._to_repeat.append(number)
                 case LeaderInfo(leader=leader, incarnation=incarnation):
                     self._incarnations[source] = incarnation
                     self._leader = leader or self._leader
@@ -89,7 +82,7 @@ class SessionLoop:
         """Return one new operation for each completed one, until the job ends."""
         if self._leader not in self._incarnations:
             return self._send_throttled(now, PROPOSERS, FindLeader())
-        if not self._session and self._job.load == "put":
+        if not self._session:
             request = OpenSession(self._participant.name, self._nonce, _EXPIRY_MILLISECONDS)
             return self._send_throttled(now, self._proposer, self._call(request))
         fresh = [self._next(now) for _ in range(self._free)] if now < self._window.end else []
@@ -127,20 +120,12 @@ class SessionLoop:
             self._free += 1
 
     def _frames(self, numbers: list[int]) -> list[Frame]:
-        """Return one frame per operation, or a single frame for all of them."""
+        """Return one frame per operation."""
         if not numbers:
             return []
         first_unanswered = next(iter(self._sent))
-        if self._job.load == "put" and self._job.style == "together":
-            operations = [self._operation(number, first_unanswered, _digits(number)) for number in numbers]
-            return [self._participant.frame(self._proposer, LOG, self._call(*merge_operations(operations)))]
         participant, channel = self._participant, self._participant.channel(self._proposer)
-        if participant.is_signed:
-            messages = [self._message(number, first_unanswered, _digits(number)) for number in numbers]
-            return [participant.frame(self._proposer, LOG, message) for message in messages]
         frame = self._stencil(channel)
-        if self._job.load == "read":
-            return [(channel, frame % (packed(participant.number(channel)), packed(number))) for number in numbers]
         known = packed(first_unanswered)
         return [
             (channel, frame % (packed(participant.number(channel)), packed(number), known, _digits(number)))
@@ -152,21 +137,12 @@ class SessionLoop:
         leader = channel, self._incarnations[self._leader]
         if leader not in self._stencils:
             frame_number, number, first_unanswered = MARKS[:3]
-            example = self._participant.encode(
-                channel, frame_number, LOG, self._message(number, first_unanswered, _DIGITS.encode())
-            )
-            marks = [packed(frame_number), packed(number)]
-            marks += [packed(first_unanswered), _DIGITS.encode()] if self._job.load == "put" else []
+            put = self._put % _DIGITS.encode()
+            call = self._call(Operations(self._session, number, first_unanswered, KEY_VALUE, (put,)))
+            example = self._participant.encode(channel, frame_number, LOG, call)
+            marks = [packed(frame_number), packed(number), packed(first_unanswered), _DIGITS.encode()]
             self._stencils[leader] = stencil(example, marks)
         return self._stencils[leader]
-
-    def _message(self, number: int, first_unanswered: int, digits: bytes) -> WireMessage:
-        if self._job.load == "read":
-            return Read(number, KEY_VALUE, self._query, linearizable=True)
-        return self._call(self._operation(number, first_unanswered, digits))
-
-    def _operation(self, number: int, first_unanswered: int, digits: bytes) -> Operations:
-        return Operations(self._session, number, first_unanswered, KEY_VALUE, (self._put % digits,))
 
     def _call(self, *actions: OpenSession | Operations) -> Call:
         return Call(actions, next(self._attempts), self._incarnations[self._leader])

@@ -12,6 +12,7 @@ from urllib.parse import urlsplit
 import hiredis
 
 _CHUNK_BYTES = 256 * 1024
+_READ_SECONDS = 60.0
 _PUBLISH = b"*3\r\n$7\r\nPUBLISH\r\n$%d\r\n%b\r\n$%d\r\n%b\r\n"
 
 
@@ -72,3 +73,18 @@ def connect(url: str) -> socket.socket:
     connected = socket.create_connection((parts.hostname or "", parts.port or 0))
     connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
     return connected
+
+
+def open_connection(url: str) -> socket.socket:
+    """Return a connection with a read timeout."""
+    connection = connect(url)
+    connection.settimeout(_READ_SECONDS)
+    return connection
+
+
+def receive(connection: socket.socket) -> bytes:
+    """Return the bytes that arrive next."""
+    data = connection.recv(_CHUNK_BYTES)
+    if not data:
+        raise ConnectionError("the server closed the connection")
+    return data

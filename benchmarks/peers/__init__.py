@@ -1,10 +1,6 @@
-"""`make bench-peers`: compares redpaxos with common alternatives, with the same load and disk, in the same run.
+"""`python -m benchmarks peers`: compares three nodes with three members of etcd, and with Redlock on three servers.
 
-The peers are etcd (three members), one Redis that syncs every write, and pottery's Redlock for locks. Peers that are
-not installed are skipped and reported.
-
-plan     the tables, row by row
-roster   the systems and their dependencies
-running  runs a plan
-tables   prints the results
+install.sh  installs the peers of all benchmarks
+etcd_load/  the load generator for etcd
+comparison  the rows, and their table
 """

@@ -52,8 +52,7 @@ def measure(system: System, job: Job, clients: int) -> Measured:
     begin = time.perf_counter()
     for load in loads:
         load.begin(msgspec.structs.replace(job, clients=clients))
-    start_seconds = job.outstanding if job.style == "processes" else 0
-    samples = [load.finish(start_seconds + job.seconds + 20.0) for load in loads]
+    samples = [load.finish(job.seconds + 20.0) for load in loads]
     wall_seconds = time.perf_counter() - begin
     used = {
         kind: sorted((cpu_seconds_of(pid) - before[pid] for pid in ids), reverse=True)

@@ -3,26 +3,29 @@
 import json
 import os
 import platform
-import shutil
 import subprocess
 import time
 import urllib.request
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from benchmarks.conditions import PEER_PROGRAMS, require_programs
+from benchmarks.report import short_version
 from benchmarks.systems.base import Route
 from benchmarks.systems.processes import Child, LoadProcess, ProcessError, free_ports
 
-LOAD_PROGRAM = Path(__file__).parents[1] / "peers" / "build" / "etcd-load"
+_LOAD_PROGRAM = PEER_PROGRAMS / "etcd-load"
 _READY_SECONDS = 20.0
 
 
 class EtcdCluster:
     """A single-machine cluster as in etcd's manual, with default settings."""
 
-    name = "etcd"
-
     def __init__(self, directory: Path, route: Route) -> None:
+        require_programs("etcd", _LOAD_PROGRAM)
+        output = subprocess.run(["etcd", "--version"], check=True, capture_output=True, text=True).stdout
+        self._version = output.splitlines()[0].removeprefix("etcd Version: ")
+        self.name = f"etcd {short_version(self._version)}"
         self._directory = directory
         self._route = route
         # Each member's peer and client ports.
@@ -38,7 +41,7 @@ class EtcdCluster:
         advertised = [f"http://127.0.0.1:{self._route(peer)}" for peer, _ in self._ports]
         self._members = [self._start(number, advertised) for number in range(3)]
         leader = self._find_leader(time.monotonic() + _READY_SECONDS)
-        self._loads.append(LoadProcess([str(LOAD_PROGRAM), leader], self._directory / "load.log"))
+        self._loads.append(LoadProcess([str(_LOAD_PROGRAM), leader], self._directory / "load.log"))
 
     def close(self) -> None:
         """Stop the load generators, then the members."""
@@ -56,20 +59,14 @@ class EtcdCluster:
         return self._loads
 
     def about(self) -> Mapping[str, str]:
-        """Return the versions of etcd and Go, and the durability."""
-        version = subprocess.run(["etcd", "--version"], check=True, capture_output=True, text=True).stdout.splitlines()
-        go = next((line for line in version if line.startswith("Go Version")), "")
-        return {
-            "version": version[0].removeprefix("etcd Version: "),
-            "go": go.removeprefix("Go Version: "),
-            "durable": "synced log",
-        }
+        """Return the version and the durability."""
+        return {"version": self._version, "durable": "synced log"}
 
     def _start(self, number: int, advertised: Sequence[str]) -> Child:
         peer, client = (f"http://127.0.0.1:{port}" for port in self._ports[number])
         everyone = ",".join(f"m{other}={url}" for other, url in enumerate(advertised))
         command = [
-            shutil.which("etcd") or "etcd",
+            "etcd",
             "--name",
             f"m{number}",
             "--data-dir",

@@ -4,18 +4,25 @@ import contextlib
 import os
 import selectors
 import subprocess
+import sys
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from typing import TypeVar
 
 import msgspec
 
 from benchmarks.measuring import Job, Sample
-from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout
 from redpaxos.cli.demo.redis_server import die_with, end_child
 from tests.helpers.servers import free_port
 
+T = TypeVar("T")
+
+IN_CHECKOUT = ("env", f"--chdir={Path(__file__).parents[2]}")
+"""The command prefix that runs this checkout's code. `python -m` searches its working directory first."""
 _READY_SECONDS = 20.0
+_RETRY_SECONDS = 0.02
+_TIMEOUT_SECONDS = 60.0
 _STOP_SECONDS = 3.0
 
 
@@ -123,9 +130,23 @@ class LoadProcess:
         return line
 
 
-def python_load(log: Path, *arguments: str, checkout: Checkout = THIS_CHECKOUT) -> LoadProcess:
+def python_load(log: Path, *arguments: str) -> LoadProcess:
     """Start one of this package's load generators."""
-    return LoadProcess([*checkout.prefix, checkout.python, "-m", "benchmarks.load", *arguments], log)
+    return LoadProcess([*IN_CHECKOUT, sys.executable, "-m", "benchmarks.load", *arguments], log)
+
+
+def retry(attempt: Callable[[], T | None], what: str) -> T:
+    """Retry a function until it returns a truthy result. It may fail while a server is starting."""
+    deadline = time.monotonic() + _TIMEOUT_SECONDS
+    failure = None
+    while time.monotonic() < deadline:
+        try:
+            if result := attempt():
+                return result
+        except OSError as error:
+            failure = error
+        time.sleep(_RETRY_SECONDS)
+    raise ProcessError(f"not within {_TIMEOUT_SECONDS:.0f} s: {what}") from failure
 
 
 def free_ports(count: int) -> list[int]:

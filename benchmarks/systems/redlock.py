@@ -11,18 +11,18 @@ from collections.abc import Mapping, Sequence
 from importlib.metadata import version
 from pathlib import Path
 
+from benchmarks.report import short_version
 from benchmarks.systems.base import Route
 from benchmarks.systems.processes import LoadProcess, python_load
-from benchmarks.systems.redis_always import durability, server_version, url_of
+from benchmarks.systems.redpaxos_cluster import server_version, url_of
 from tests.helpers.servers import RedisServer
 
 
 class RedlockServers:
-    """Three Redis servers without persistence, reached over Unix sockets or, with a route, over TCP."""
+    """Three Redis servers without persistence."""
 
-    name = "Redlock"
-
-    def __init__(self, directory: Path, route: Route | None) -> None:
+    def __init__(self, directory: Path, route: Route) -> None:
+        self.name = f"Redlock, pottery {short_version(version('pottery'))}"
         self._route = route
         self._directory = directory
         self._servers: list[RedisServer] = []
@@ -56,11 +56,5 @@ class RedlockServers:
         return [self._load] if self._load is not None else []
 
     def about(self) -> Mapping[str, str]:
-        """Return the versions of pottery and Redis, the durability settings, and the missing guarantee."""
-        server = self._servers[0]
-        return {
-            "version": f"pottery {version('pottery')}",
-            "server": f"three of Redis {server_version(server)}",
-            "durable": durability(server),
-            "guarantee": "no fencing token",
-        }
+        """Return the versions of pottery and Redis."""
+        return {"version": f"pottery {version('pottery')}", "server": server_version(self._servers[0])}

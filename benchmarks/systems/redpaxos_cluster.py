@@ -1,14 +1,10 @@
 """redpaxos as deployed in production: Redis, nodes or actor processes, and durable acceptors on a real disk."""
 
-import json
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
-from benchmarks.measuring import Job
 from benchmarks.systems.base import Route, direct
-from benchmarks.systems.checkout import THIS_CHECKOUT, Checkout, describe_python
-from benchmarks.systems.processes import LoadProcess, ProcessError, python_load
-from benchmarks.systems.redis_always import url_of
+from benchmarks.systems.processes import IN_CHECKOUT, LoadProcess, ProcessError, python_load
 from redpaxos.admin.health import Health
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError
@@ -21,14 +17,23 @@ _READY_SECONDS = 20.0
 _NEAR_NODE = "n1"
 
 
+def url_of(server: RedisServer, route: Route | None) -> str:
+    """Return the URL of the server's Unix socket or, with a route, of its TCP port."""
+    return server.unix_url if route is None else f"redis://127.0.0.1:{route(server.port)}"
+
+
+def server_version(server: RedisServer) -> str:
+    """Return "Redis" or "Valkey", and its version."""
+    info = server.cli("INFO", "server")
+    return f"Valkey {info['valkey_version']}" if "valkey_version" in info else f"Redis {info['redis_version']}"
+
+
 class RedpaxosCluster:
     """Three `redpaxos node run` processes, connected over a Unix socket or, with a route, over TCP.
 
-    Nodes and loads run the code of `checkout`.
-
     With `is_leader_near`, the leader reaches Redis directly, and only the other nodes and the loads follow the route.
 
-    With the `layout` ACTORS, six `redpaxos actor run` processes replace the nodes. `classes` names their subclasses.
+    With the `layout` ACTORS, six `redpaxos actor run` processes replace the nodes.
     """
 
     def __init__(
@@ -37,22 +42,14 @@ class RedpaxosCluster:
         *,
         route: Route | None = None,
         is_leader_near: bool = False,
-        checkout: Checkout = THIS_CHECKOUT,
-        settings: Mapping[str, float] | None = None,
         client_count: int = 3,
-        secret: bytes = b"",
         server_count: int = 1,
         name: str = "",
         layout: str = NODES,
-        classes: Mapping[str, str] | None = None,
     ) -> None:
-        self.name = name or f"redpaxos, {'Unix socket' if route is None else 'TCP'}{', signed' if secret else ''}"
-        self._secret = secret
-        self._classes = classes or {}
+        self.name = name or f"redpaxos, {'Unix socket' if route is None else 'TCP'}"
         self._directory = directory.absolute()
         self._is_leader_near = is_leader_near
-        self._checkout = checkout
-        self._settings = settings
         self._client_count = client_count
         self._servers = [RedisServer() for _ in range(server_count)]
         self.url = " ".join(url_of(server, route) for server in self._servers)
@@ -61,11 +58,10 @@ class RedpaxosCluster:
             self._directory,
             name=CLUSTER,
             url=self.url,
-            inside=lambda node: checkout.prefix,
+            inside=lambda node: IN_CHECKOUT,
             forks=False,
             layout=layout,
         )
-        self._nodes.python = checkout.python
         self._release = 0
         self._loads: list[LoadProcess] = []
 
@@ -75,38 +71,28 @@ class RedpaxosCluster:
         for server in self._servers:
             server.start()
         self._start_nodes()
-        with Client(open_transport(self.url), CLUSTER, secret=self._secret) as client:
+        with Client(open_transport(self.url), CLUSTER) as client:
             try:
                 client.propose("first", timeout=_READY_SECONDS)
             except NotDoneError as error:
                 raise ProcessError(
                     f"{self.name} did not start; the nodes that ended said: {self._nodes.ended()}"
                 ) from error
-            client.kv.put("read", b"v" * Job("read", 1, 1.0).value_bytes)
             if self._is_leader_near:
                 eventually(lambda: client.transfer_lead(_NEAR_NODE))
             eventually(lambda: self._is_settled(Health(client.status())))
             self._release = Health(client.status()).release
-        arguments = ("socket", self.url, CLUSTER, self._secret.hex())
         for _ in range(self._client_count):
-            self._loads.append(python_load(self._directory / "load.log", *arguments, checkout=self._checkout))
+            self._loads.append(python_load(self._directory / "load.log", "socket", self.url, CLUSTER))
 
     def _start_nodes(self) -> None:
-        secret_file = self._directory / "secret"
-        secret_file.write_bytes(self._secret)
-        options = ["--secret-file", str(secret_file)] if self._secret else []
-        if self._settings:
-            settings_file = self._directory / "settings.toml"
-            lines = [f"{name} = {json.dumps(value)}" for name, value in self._settings.items()]
-            settings_file.write_text("\n".join(["[settings]", *lines]))
-            options += ["--config", str(settings_file)]
         for node in self._nodes.roles:
             if self._is_leader_near and node == _NEAR_NODE:
                 self._nodes.url = " ".join(url_of(server, direct) for server in self._servers)
-                self._nodes.start(node, options=[*options, "--priority", "2"])
+                self._nodes.start(node, options=["--priority", "2"])
             else:
                 self._nodes.url = self.url
-                self._nodes.start(node, roles=self._classes.get(node, ""), options=options)
+                self._nodes.start(node)
 
     def _is_settled(self, health: Health) -> bool:
         """Return whether all processes run, every member votes, and the cluster version has reached their release.
@@ -131,27 +117,16 @@ class RedpaxosCluster:
             "redis": [server.pid for server in self._servers],
         }
 
-    def pid(self, node: str) -> int:
-        """Return the process id of a node."""
-        return self._nodes.pid(node)
-
-    def output(self, node: str) -> str:
-        """Return what a node has printed."""
-        return self._nodes.log(node).read_text(errors="replace")
-
     def loads(self) -> Sequence[LoadProcess]:
         """Return one load generator per client."""
         return self._loads
 
     def about(self) -> Mapping[str, str]:
-        """Return the server version, the durability, the release and the Python build."""
-        info = self._servers[0].cli("INFO", "server")
-        version = info.get("valkey_version") or info.get("redis_version")
+        """Return the server version, the durability and the release."""
         return {
-            "server": f"{info.get('server_name', 'redis')} {version}",
+            "server": server_version(self._servers[0]),
             "storage": "journal, fdatasync",
             "release": f"release {self._release}",
-            "python": describe_python(self._checkout.python),
         }
 
 

@@ -21,7 +21,6 @@ import (
 )
 
 type job struct {
-	Load        string  `json:"load"`
 	Outstanding int     `json:"outstanding"`
 	Seconds     float64 `json:"seconds"`
 	ValueBytes  int     `json:"value_bytes"`
@@ -79,10 +78,6 @@ func run(clients []*clientv3.Client, asked job) sample {
 	if connections > len(clients) {
 		connections = len(clients)
 	}
-	if asked.Load == "read" {
-		_, err := clients[0].Put(context.Background(), "read", strings.Repeat("v", asked.ValueBytes))
-		must(err)
-	}
 	warmUp := math.Min(0.2, 0.2*asked.Seconds) + float64(asked.Outstanding)/2000
 	begin := time.Now().Add(time.Duration(warmUp * 1e9))
 	end := begin.Add(time.Duration(asked.Seconds * 1e9))
@@ -111,7 +106,7 @@ func (w *worker) work(client *clientv3.Client, asked job, begin, end time.Time) 
 			return
 		}
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
-		err := request(ctx, client, asked, fmt.Sprintf("%s-%012d", asked.Prefix, atomic.AddUint64(&lastKey, 1)), value)
+		_, err := client.Put(ctx, fmt.Sprintf("%s-%012d", asked.Prefix, atomic.AddUint64(&lastKey, 1)), value)
 		cancel()
 		if err != nil {
 			w.repeated++
@@ -122,22 +117,6 @@ func (w *worker) work(client *clientv3.Client, asked job, begin, end time.Time) 
 			w.latencies = append(w.latencies, done.Sub(sent))
 		}
 	}
-}
-
-func request(ctx context.Context, client *clientv3.Client, asked job, key, value string) error {
-	switch asked.Load {
-	case "put":
-		_, err := client.Put(ctx, key, value)
-		return err
-	case "decree": // Create if absent, and see what is there.
-		absent := clientv3.Compare(clientv3.CreateRevision(key), "=", 0)
-		_, err := client.Txn(ctx).If(absent).Then(clientv3.OpPut(key, value)).Else(clientv3.OpGet(key)).Commit()
-		return err
-	case "read": // Linearizable, which is the default.
-		_, err := client.Get(ctx, "read")
-		return err
-	}
-	return fmt.Errorf("no load %q", asked.Load)
 }
 
 func collect(workers []worker, asked job, used float64) sample {

@@ -1,45 +1,36 @@
-"""A NATS JetStream stream with three file-backed replicas, and otherwise default settings."""
+"""A NATS JetStream stream with three file-backed replicas."""
 
 import json
-import os
-import shutil
 import socket
 import subprocess
-from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from benchmarks.log.base import (
-    BLANK_ID,
-    Answers,
-    Limit,
-    Load,
-    keep_in_flight,
-    open_connection,
-    receive,
-    retry,
-)
-from benchmarks.systems.processes import Child, free_ports
+from benchmarks.conditions import PEER_PROGRAMS, require_programs
+from benchmarks.load.wire import open_connection, receive
+from benchmarks.systems.processes import Child, free_ports, retry
 
+NATS_PROGRAM = PEER_PROGRAMS / "nats" / "bin" / "nats-server"
 _NAMES = ("s1", "s2", "s3")
-_STREAM = {"name": "LOG", "subjects": ["log"], "num_replicas": 3, "storage": "file"}
+_STREAM = {"name": "LOG", "subjects": ["customer.*"], "num_replicas": 3, "storage": "file"}
 # While the servers elect a leader, a request may get no response.
-_REQUEST_SECONDS = 1.0
+_REQUEST_SECONDS = 0.5
 
 
-def find_nats() -> str | None:
-    """Return the program that the variable NATS_SERVER names, or else an installed one. Debian's is in /usr/sbin."""
-    if chosen := os.environ.get("NATS_SERVER"):
-        return shutil.which(chosen)
-    return shutil.which("nats-server") or shutil.which("/usr/sbin/nats-server")
+def nats_version() -> str:
+    """Return the version of the server that install.sh has installed."""
+    require_programs(NATS_PROGRAM)
+    output = subprocess.run([NATS_PROGRAM, "--version"], check=True, capture_output=True, text=True).stdout
+    return output.split()[-1].removeprefix("v")
 
 
-class JetStreamLog:
-    """Three servers. The publisher is connected to the stream's leader, which saves it two hops."""
+class JetStreamCluster:
+    """Three servers. Clients connect to the stream's leader, which saves them two hops."""
 
-    def __init__(self, directory: Path, program: str) -> None:
+    def __init__(self, directory: Path, *, is_synced: bool) -> None:
+        self.version = nats_version()
         self._directory = directory.absolute()
-        self._program = program
+        self._options = {"sync_interval": "always"} if is_synced else {}
         self._servers: list[Child] = []
         self._ports: dict[str, int] = {}
         self._leader = _NAMES[0]
@@ -64,36 +55,20 @@ class JetStreamLog:
             settings = {
                 "server_name": name,
                 "listen": f"127.0.0.1:{self._ports[name]}",
-                "jetstream": {"store_dir": str(self._directory / name)},
+                "jetstream": {"store_dir": str(self._directory / name), **self._options},
                 "cluster": {"name": "bench", "listen": address, "routes": [f"nats://{each}" for each in addresses]},
             }
             file = self._directory / f"{name}.conf"
             file.write_text(json.dumps(settings, indent=2))
-            self._servers.append(Child([self._program, "-c", str(file)], self._directory / f"{name}.log"))
+            self._servers.append(Child([str(NATS_PROGRAM), "-c", str(file)], self._directory / f"{name}.log"))
         retry(lambda: "config" in self._request("$JS.API.STREAM.CREATE.LOG", _STREAM), "JetStream creates a stream")
-        retry(lambda: "seq" in self._request("log", "first"), "JetStream stores a message")
+        retry(lambda: "seq" in self._request("customer.first", "first"), "JetStream stores a message")
         self._stream_info()
 
     def close(self) -> None:
         """Stop the servers."""
         for server in self._servers:
             server.close()
-
-    def about(self) -> Mapping[str, str]:
-        """Return the version."""
-        version = subprocess.run([self._program, "--version"], check=True, capture_output=True, text=True).stdout
-        return {"version": version.strip(), "durable": "does not sync each write"}
-
-    def append(self, load: Load, may_send: Limit) -> int:
-        """Publish single messages with ids, and count their acknowledgements."""
-        if load.value_count > 1:
-            raise ValueError("JetStream is measured only with single values")
-        headers = b"NATS/1.0\r\nNats-Msg-Id: %b\r\n\r\n" % BLANK_ID
-        sizes = b"%d %d" % (len(headers), len(headers) + len(load.value))
-        template = b"HPUB log inbox %b\r\n%b%b\r\n" % (sizes, headers, load.value)
-        with self.connect() as connection:
-            answers = Answers(connection, b'"seq":', 1, b'"error":', (b"PING\r\n", b"PONG\r\n"))
-            return keep_in_flight(connection, template, answers, load.request_count, may_send)
 
     def entry_count(self) -> int:
         """Return the number of messages in the stream."""
