@@ -104,7 +104,8 @@ def streams_system(directory: Path) -> Iterator[JobSystem]:
     """Run one Redis with a consumer group."""
 
     def publish(orders: list[Order]) -> None:
-        pipeline = client.pipeline(transaction=False)
+        # A transaction takes one sync. A plain pipeline takes one for each 16 KiB that Redis reads.
+        pipeline = client.pipeline(transaction=len(orders) > 1)
         for order in orders:
             pipeline.xadd("orders", {"order": encode(order)})
         pipeline.execute()
