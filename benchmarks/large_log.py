@@ -83,7 +83,8 @@ def _await_copy(client: Client, node: str) -> None:
 
 
 def _require_events(client: Client, node: str, event_count: int) -> None:
-    found_count = sum(entry.value == _VALUE for entry in client.log(node=node, timeout=60))
+    entries = client.log(node=node, timeout=60)
+    found_count = sum(not entry.is_erased and entry.value == _VALUE for entry in entries)
     if found_count != event_count:
         raise click.ClickException(f"{node} has {found_count} events instead of {event_count}")
 

@@ -67,7 +67,7 @@ def _on_redis(directory: Path) -> Iterator[_Publisher]:
                 listening.sendall(command(b"SUBSCRIBE", prefix + name))
                 receive(listening)
             template = command(b"PUBLISH", prefix + b"propose", _PROPOSAL)
-            yield _Publisher(cluster.about()["server"], sending, listening, template)
+            yield _Publisher(short_version(cluster.about()["server"]), sending, listening, template)
 
 
 @contextmanager
