@@ -17,7 +17,7 @@ from redpaxos.consumers import retries
 from redpaxos.consumers.backlog import Call
 from redpaxos.consumers.failures import FailureLog
 from redpaxos.consumers.job import Job
-from redpaxos.consumers.schedule import Schedule
+from redpaxos.consumers.schedule import Schedule, TakesRetry
 from redpaxos.paxos.machines.kv.consumers import Failure
 from redpaxos.paxos.values import Entry
 from redpaxos.rpc.futures import Bell, Reply
@@ -69,13 +69,15 @@ class Dispatcher:
 
     # ---- the callers -------------------------------------------------------------------------------------------------
 
-    def poll(self, wake: Callable[[], object], *, is_ailing: bool = False, takes_retries: bool = True) -> Call | None:
+    def poll(
+        self, wake: Callable[[], object], *, is_ailing: bool = False, takes_retry: TakesRetry | None = None
+    ) -> Call | None:
         """Return the next call. If there is none, `wake` is called once there may be one, or the worker has halted.
 
         A caller that `is_ailing` is woken only if no other is idle.
         """
         with self.lock:
-            call = self._take(monotonic(), takes_retries=takes_retries)
+            call = self._take(monotonic(), takes_retry)
             if call is None and is_ailing:
                 self._idle.appendleft(wake)
             elif call is None:
@@ -98,7 +100,7 @@ class Dispatcher:
             if following is not None:
                 return following
             self._succeed(call, now)
-            following = None if call.is_abandoned or self._recorded else self._take(now, takes_retries=True)
+            following = None if call.is_abandoned or self._recorded else self._take(now)
             self.notify()
         if call.is_abandoned:
             self.failure_log.note_success(call)
@@ -191,7 +193,7 @@ class Dispatcher:
         """
         return call.attempt in _EXIT_ATTEMPTS or monotonic() >= self._started_at + retries.RESTART_SECONDS
 
-    def _take(self, now: float, *, takes_retries: bool) -> Call | None:
+    def _take(self, now: float, takes_retry: TakesRetry | None = None) -> Call | None:
         if self.halted.outcomes:
             return None
         sure_until = self.sure_until()
@@ -201,7 +203,7 @@ class Dispatcher:
             return None
         call = None
         while call is None and not self._recorded:
-            entry = None if self.is_paused else self.schedule.peek(now, takes_retries=takes_retries)
+            entry = None if self.is_paused else self.schedule.peek(now, takes_retry)
             if entry is None:
                 return None
             call = self.schedule.start(entry, now)

@@ -30,6 +30,7 @@ from redpaxos.consumers.handlers import (
     is_final,
     unanswered_by,
 )
+from redpaxos.paxos.machines.kv.consumers import Failure
 from redpaxos.rpc import spans
 from redpaxos.rpc.futures import Bell, Reply
 from redpaxos.support.actor_failures import thread_of_actor
@@ -43,6 +44,7 @@ START_SECONDS = 10.0
 _STOCK_MODULES = ("pykka.", "redpaxos.actors.")
 _HOOK = "_redpaxos_run"  # An attribute of the actor, which calls its argument.
 _WAIT_SECONDS = 3.0  # A retry waits for a call of a healthy actor until that call is this old.
+_REST_SECONDS = 3.0  # An ailing actor that has also failed a retry leaves the retries to healthy ones for this long.
 
 
 def handler_for(dispatcher: Dispatcher, function: Any) -> Handler:
@@ -75,6 +77,7 @@ class Receiver(Handler):
         self._actors_app = None if inherited is None else self._flask_app  # Other actors share no context.
         self._context = copy_context()  # The filters of a program's log may need its variables.
         self._is_ailing = False  # Whether its last call has failed.
+        self._rests_until = 0.0
         self._instance: Any = None  # The actor itself. It stays None if entries must pass the actor's own ask().
         self._turn = threading.Lock()  # While the actor is busy, no other thread takes a call that would only queue up.
         start_thread("redpaxos-receiver", self._watch_start)
@@ -163,24 +166,33 @@ class Receiver(Handler):
     def fail(self, call: Call, error: BaseException) -> None:
         """Report the failure of a call, unless the actor's thread has done so."""
         if self.dispatcher.is_open(call):
+            if self._is_ailing and call.attempt > 1:
+                self._rests_until = monotonic() + _REST_SECONDS
             self._is_ailing |= call.cause is None
             super().fail(call, error)
 
     def _next_call(self, bell: Bell) -> Call | None:
         dispatcher = self.dispatcher
         while not dispatcher.halted.outcomes:
-            call = dispatcher.poll(bell.ring, is_ailing=self._is_ailing, takes_retries=self._takes_retries())
+            call = dispatcher.poll(bell.ring, is_ailing=self._is_ailing, takes_retry=self._takes_retry)
             if call is not None:
                 return call
             bell.sleep(None)
         return None
 
-    def _takes_retries(self) -> bool:
-        """Return False if a healthy actor should get them. One that fails quickly is nearly always the idle one."""
+    def _takes_retry(self, failure: Failure) -> bool:
+        """Return False if a healthy actor should get a retry. One that fails quickly is nearly always the idle one.
+
+        Only a success makes an actor healthy again, and retries may be all that is left. So while the healthy actors
+        are busy, an ailing one takes a retry that cannot be its entry's last attempt.
+        """
         if not self._is_ailing:
             return True
         calls = [each.call for each in self._peers if not each._is_ailing]  # noqa: SLF001
-        return all(call is not None and monotonic() >= call.started_at + _WAIT_SECONDS for call in calls)
+        now = monotonic()
+        is_last = bool(failure.error) or failure.count + 1 >= self.dispatcher.job.options.attempts
+        may_help = not is_last and now >= self._rests_until
+        return all(call is not None and (may_help or now >= call.started_at + _WAIT_SECONDS) for call in calls)
 
     def _lend(self, first: Call) -> tuple[Call, object]:
         """Let the actor make calls. Return the last, with its result unless that is reported."""

@@ -6,6 +6,7 @@ import time
 import pykka
 import pytest
 
+from redpaxos import Retry
 from redpaxos.consumers import receivers
 from redpaxos.consumers.actor_worker import ActorWorker
 from redpaxos.consumers.job import checked_options
@@ -16,6 +17,7 @@ from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
 def drain(workers, monkeypatch):
     """Run one actor for each function until every entry is handled or parked."""
     monkeypatch.setattr(receivers, "_WAIT_SECONDS", SECONDS)
+    monkeypatch.setattr(receivers, "_REST_SECONDS", SECONDS)
     actors = []
 
     def drain(*handlers, **given):
@@ -60,3 +62,42 @@ def test_a_retry_does_not_wait_long_for_an_actor_that_hangs(workers, drain, rele
 
     workers.append(2)
     drain(lambda entry: released.wait(), fail_once)
+
+
+@pytest.mark.parametrize("error", [Retry(after=0), ConnectionError()])
+def test_actors_that_have_failed_share_the_retries_while_the_healthy_one_is_busy(workers, drain, error):
+    together = threading.Barrier(4, timeout=SECONDS / 2)
+    calls = []
+
+    def handle(entry):
+        calls.append((entry.revision, entry.attempt))
+        if entry.attempt == 1:
+            together.wait()
+            if entry.revision > 1:
+                raise error
+        together.wait()
+
+    workers.append(4)
+    drain(*[handle] * 4, attempts=3)
+    assert sorted(calls) == [(1, 1), (2, 1), (2, 2), (3, 1), (3, 2), (4, 1), (4, 2)]
+
+
+@pytest.mark.parametrize(("attempts", "retry_count"), [(2, 0), (3, 1), (10, 1)])
+def test_a_broken_actor_gets_one_retry_at_most_and_no_last_attempt(workers, drain, attempts, retry_count):
+    is_busy = threading.Event()
+    failed = []
+
+    def healthy(entry):
+        is_busy.set()
+        if entry.attempt == 1:
+            workers.until(lambda status: len(status.waiting) == 4 and len(failed) >= 4 + retry_count)
+
+    def ask_for_retry(entry):
+        is_busy.wait(SECONDS)
+        failed.append(entry.attempt)
+        raise Retry(after=0)
+
+    workers.append(5)
+    drain(healthy, ask_for_retry, attempts=attempts)
+    assert sorted(failed) == [1] * 4 + [2] * retry_count
+    assert workers.status().parked == []
