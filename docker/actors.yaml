@@ -83,7 +83,6 @@ services:
       - kitchen
       - --handler=shop:Kitchen
       - --concurrency=4
-      - --attempts=3
       - --time-limit=30
       - --stop-timeout=30
     environment:

@@ -2,8 +2,8 @@
 
 Start the cluster of docs/tutorial.md, whose steps explain this file. Then run these commands in this folder:
 
-    redpaxos propose '{"item": "tea"}' --stream order/1
-    redpaxos propose '{"dish": "pie"}' --stream order/2
+    redpaxos propose '{"item": "tea"}' --stream customer/ann
+    redpaxos propose '{"dish": "pie"}' --stream customer/bob
     redpaxos consumer run kitchen --handler shop:Kitchen --attempts 3 --dead-letter shop:cancel --no-follow
 
 Without --no-follow, the worker waits for further orders.
@@ -24,4 +24,4 @@ class Kitchen(pykka.ThreadingActor):
 def cancel(entry, error):
     if not isinstance(error, KeyError):
         raise error  # An outage must not cancel good orders.
-    print("cancelling", entry.stream)
+    print("cancelling an order of", entry.stream)

@@ -55,7 +55,6 @@ spec:
             - kitchen
             - --handler=shop:Kitchen
             - --concurrency=4
-            - --attempts=3
             - --time-limit=30
             - --stop-timeout=30
             - --http=0.0.0.0:9400

@@ -28,7 +28,7 @@ def make_entry(
 ) -> Decision:
     """Return an entry as a reader would get it, without a cluster.
 
-    >>> entry = make_entry({"item": "tea"}, stream="order/7", version=2, headers={"type": "placed"})
+    >>> entry = make_entry({"item": "tea"}, stream="customer/ann", version=2, headers={"type": "placed"})
     >>> entry.json, entry.version, entry.headers
     (b'{"item":"tea"}', 2, {'type': 'placed'})
 

@@ -28,7 +28,7 @@ def test_its_commands_cook_one_order_and_cancel_the_other(redis_server):
         variables = (f"REDPAXOS_REDIS={redis_server.url}", f"REDPAXOS_CLUSTER={nodes.name}", "REDPAXOS_TIMEOUT=60")
         runs = [run("env", *variables, *shlex.split(line)) for line in re.findall(r"(?m)^    (redpaxos .*)", SHOP)]
     assert [done.returncode for done in runs] == [0, 0, 0], [done.stderr for done in runs]
-    assert runs[-1].stdout.splitlines()[1:] == ["cooking tea", "cancelling order/2"]
+    assert runs[-1].stdout.splitlines()[1:] == ["cooking tea", "cancelling an order of customer/bob"]
 
 
 def test_the_first_example_of_the_package_cooks_its_order(capsys):
