@@ -2,6 +2,11 @@
 
 A consumer keeps this form until its first new worker *migrates* it. Operators' commands write it back in this form,
 because old workers may still be running.
+
+That worker converts the old record and writes a *fence* in its place, in one transaction. The old record cannot be
+extended, because old writers drop unknown fields. Nor may it become unreadable, because old programs would ignore the
+consumer and trim its entries. So the fence is a valid old record at revision 1, whose prefix is a sentence that asks
+for the upgrade. An old worker exits with that sentence, and keeps its shards until its claim ends.
 """
 
 from collections.abc import Iterable
