@@ -40,9 +40,9 @@ def broken(entry):
 def test_a_failed_entry_gets_its_next_attempt_on_another_actor(workers, drain):
     threads = []
     workers.append(1)
-    drain(*[lambda entry: (threads.append(threading.get_ident()), broken(entry))] * 2, attempts=4)
-    assert len(set(threads)) == 2
-    assert threads == threads[:2] * 2
+    drain(*[lambda entry: (threads.append(threading.get_ident()), broken(entry))] * 3, attempts=4)
+    assert len(set(threads[:3])) == 3
+    assert len(threads) == 4  # Once all actors have failed, any of them takes the entry.
 
 
 def test_an_actor_that_fails_quickly_in_a_backlog_parks_nothing(workers, drain):
