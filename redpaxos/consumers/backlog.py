@@ -91,6 +91,11 @@ class Call(Struct, eq=False):
     is_abandoned: bool = False
     borrowed_count: int = 0  # How many of its last entries are still fresh, and have no backlogs yet.
 
+    @property
+    def earlier_count(self) -> int:
+        """How many attempts have failed before this call. A dead letter has the number of the last one."""
+        return self.attempt - (self.cause is None)
+
 
 class Queue(Generic[Rank]):
     """Backlogs in the order of a rank. A backlog leaves every queue as soon as its state changes."""

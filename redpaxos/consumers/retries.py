@@ -53,7 +53,7 @@ def for_new_owner(call: Call, error: BaseException, options: Options, now: float
     """
     if len(call.entries) > 1:
         return after_failed_batch(error, now) or _paused(0, FIRST_PAUSE_SECONDS, now)
-    failure, _ = after_failure(Failure(call.attempt - 1), call, error, options, now, is_exit=False, may_end=True)
+    failure, _ = after_failure(Failure(call.earlier_count), call, error, options, now, is_exit=False, may_end=True)
     # The pause lets this worker withdraw its mark of the running call.
     return replace(failure, error=failure.error.partition(": ")[0], due=max(failure.due, now + FIRST_PAUSE_SECONDS))
 

@@ -24,6 +24,10 @@ def test_a_few_seeds_obey_the_rules():
     check(range(12))
 
 
+def test_an_entry_keeps_its_attempts_if_its_dead_letter_fails_late_on_a_former_owner():
+    check([238047168])
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_many_seeds_obey_the_rules():
