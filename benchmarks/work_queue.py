@@ -1,6 +1,6 @@
 """`python -m benchmarks.work_queue`: checks that the manual's endless work queue stays bounded, and writes little.
 
-Six actor processes and the tutorial's worker handle orders with ids, whose streams reuse a bounded set of names. The
+Six actor processes and a worker handle orders with ids, whose streams reuse a bounded set of names. The
 manual's windows of days are shortened to minutes. Each command exits with 1 if its check fails. This needs Linux.
 """
 
