@@ -35,6 +35,7 @@ class LateOutcome(NamedTuple):
 
     entries: list[Entry]
     failure: Failure | None  # None after a success.
+    started_at: float
 
 
 class Dispatcher:
@@ -220,7 +221,7 @@ class Dispatcher:
     def _succeed(self, call: Call, now: float) -> None:
         self.schedule.succeed(call, now)
         if call.is_abandoned:
-            self.late_outcomes.append(LateOutcome(call.entries, None))
+            self.late_outcomes.append(LateOutcome(call.entries, None, call.started_at))
             _HUNG.pop(call, None)
         # A death must not count against a recorded call that has ended.
         self.needs_commit |= call.is_recorded or call.is_abandoned
@@ -233,7 +234,7 @@ class Dispatcher:
         ]
         if moved:
             failure = retries.for_new_owner(call, error, self.job.options, schedule.epoch + monotonic())
-            self.late_outcomes.append(LateOutcome(moved, failure))
+            self.late_outcomes.append(LateOutcome(moved, failure, call.started_at))
 
     # ---- the worker's own threads ------------------------------------------------------------------------------------
 

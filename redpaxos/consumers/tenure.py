@@ -47,6 +47,7 @@ class Tenure:
         self._schedule = dispatcher.schedule
         self._bell = bell
         self._end_revision = end_revision
+        self._started_at = monotonic()
         self._mirror = Mirror(job, claim, dispatcher.failure_log)
         self._feed = Feed(job, claim, dispatcher)
         self._stored: StoredConsumer | None = None  # As of the last commit; None if it must be read again.
@@ -294,12 +295,12 @@ class Tenure:
         name_of = self._schedule.name_of
         by_revision = {entry.revision: outcome for outcome in outcomes for entry in outcome.entries}
 
-        def edit(_: Record, stragglers: dict[str, Straggler]) -> dict[str, Straggler]:
+        def edit(record: Record, stragglers: dict[str, Straggler]) -> dict[str, Straggler]:
             edited = {}
             for name, each in stragglers.items():
-                entries, failure = by_revision.get(each.position, LateOutcome([], None))
+                entries, failure, started_at = by_revision.get(each.position, LateOutcome([], None, 0.0))
                 own = [entry.revision for entry in entries if name_of(entry) == name]
-                if each.position not in own:
+                if each.position not in own or (started_at < self._started_at and self._has_rival(record, name, own)):
                     continue
                 if failure is None:
                     edited[name] = resumed(each, max(own) + 1, len(own) - own.index(each.position))
@@ -313,6 +314,14 @@ class Tenure:
         with self._dispatcher.lock:
             del self._dispatcher.late_outcomes[: len(outcomes)]
             self._dispatcher.needs_commit = True
+
+    def _has_rival(self, record: Record, name: str, revisions: list[int]) -> bool:
+        """Return whether another worker may be repeating these entries, whose call has outlasted an earlier claim.
+
+        The stream must then wait for that worker's call, which could otherwise finish after later entries.
+        """
+        hung = {each for token, marks in record.marks.items() if token != self._claim.token for each in marks.hung}
+        return record.shard_of(name) not in self._schedule.fresh.shards or not hung.isdisjoint(revisions)
 
     def _log_takeovers(self, before: Record, after: Record) -> None:
         token = self._claim.token

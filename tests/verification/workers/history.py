@@ -101,6 +101,8 @@ class History:
             self._check_overlap(call, revision)
             self._check_repeat(revision)
             self._check_attempt(call, revision)
+            if self._was_cut_short(revision):  # The fault lasts while the other lanes wait for its suspects.
+                self.disturbed_at = max(self.disturbed_at, self._loop.now)
             self.calls[revision].append(call)
         self.running.append(call)
         return call
@@ -186,6 +188,10 @@ class History:
         if self._options.dead_letter is None or not self._is_last(last):
             pause_seconds = inf if isinstance(last.error, GiveUp) else getattr(last.error, "after", 0.0)
             self._require(now >= last.ended + pause_seconds, "attempts", f"{revision} ignores {last.error!r}")
+
+    def _was_cut_short(self, revision):
+        """Return whether the last call for an entry has ended with its worker."""
+        return any(not call.is_done and call.ended < inf for call in self.calls[revision][-1:])
 
     def _is_overdue(self, call):
         return 0 < self._options.limit_seconds <= min(call.ended, self._loop.now) - call.began + 0.05

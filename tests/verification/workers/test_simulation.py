@@ -28,6 +28,10 @@ def test_an_entry_keeps_its_attempts_if_its_dead_letter_fails_late_on_a_former_o
     check([238047168])
 
 
+def test_the_late_success_of_a_lost_worker_passes_no_entry_that_another_is_repeating():
+    check([500896, 501054])
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_many_seeds_obey_the_rules():
