@@ -93,7 +93,7 @@ def main() -> None:
 def _append_orders(cluster: redpaxos.Client, seconds: float) -> None:
     deadline = monotonic() + seconds
     while monotonic() < deadline:
-        cluster.stream("order/1").append("placed", "paid")
+        cluster.stream("customer/ann").append("placed", "paid")
         sleep(0.05)
 
 
@@ -104,7 +104,7 @@ def _free_port() -> int:
 
 @contextmanager
 def _working(consumer: redpaxos.Consumer) -> Iterator[None]:
-    worker = Thread(target=lambda: consumer.run(lambda entry: None, prefix="order/"))
+    worker = Thread(target=lambda: consumer.run(lambda entry: None, prefix="customer/"))
     worker.start()
     try:
         yield
