@@ -5,7 +5,7 @@ from collections import Counter
 import pytest
 
 from redpaxos.simulation.scenarios.fault_kinds import WALL_CLOCK_SET
-from tests.simulation.delays import DelaySimulation
+from tests.simulation.delays import DelaySimulation, run_delays
 
 pytestmark = [pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -31,3 +31,7 @@ def test_a_delay_outlasts_a_leaders_clock_that_is_set_back():
     assert [fault.amount for fault in simulation.plan.faults if fault.kind == WALL_CLOCK_SET] == [-3600]
     result = simulation.run()
     assert result.violation is None, result.report()
+
+
+def test_a_delay_does_not_start_at_a_new_leaders_clock_that_is_an_hour_ahead():
+    assert run_delays(152041858).violation is None

@@ -250,8 +250,8 @@ def test_after_all_clocks_have_stepped_a_leader_polls_and_then_proposes_their_ti
     [
         (0, (0, 0, YEAR), 0),
         (YEAR, (YEAR, 0, 0), 0),
-        (-YEAR, (-YEAR, 0, None), 0),
-        (0, (0, YEAR, None), YEAR),
+        (-5000, (-5000, 0, None), 0),
+        (0, (0, 5000, None), 5000),
         (-YEAR, (-YEAR, 0), -YEAR),
     ],
 )
@@ -259,6 +259,16 @@ def test_a_delay_starts_at_the_later_time_when_in_doubt(own, errors, expected):
     node = Node(own, MEMBERS[: len(errors)])
     node.probe(*errors)
     assert node.clock.start_of_delay() == START + node.time.milliseconds + expected
+
+
+@pytest.mark.parametrize(("own", "other"), [(0, YEAR), (YEAR, 0), (-YEAR, 0), (0, -YEAR)])
+def test_a_delay_waits_for_the_clock_that_decides_between_two_distant_times(own, other):
+    node = Node(own)
+    node.probe(own, other, None)
+    assert node.clock.start_of_delay() is None
+    node.wait(1000)
+    node.probe(own, other, 0)
+    assert node.clock.start_of_delay() == START + node.time.milliseconds
 
 
 def test_a_delay_does_not_start_at_a_clock_that_alone_was_set_back():
