@@ -119,8 +119,12 @@ class History:
             call.ended = self._loop.now
 
     def note_kill(self, revision):
-        """Count a death that an entry has caused. An operator's retry, or a call that ends, lets it begin again."""
-        ended = [call for call in self.calls[revision] if call.is_done or self._is_overdue(call)]
+        """Count a death that an entry has caused. An operator's retry, or a call that ends, lets it begin again.
+
+        So does a call that a deploy has ended, because the next worker takes that for no death, and records nothing.
+        """
+        calls = self.calls[revision]
+        ended = [call for call in calls if call.is_done or self._is_overdue(call) or call.worker.stopped_at < inf]
         key = revision, self.retried_at[self._streams[revision]], len(ended)
         self._kills[key] += 1
         most = min(self._options.attempts + 2, 4)

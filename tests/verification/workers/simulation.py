@@ -343,8 +343,10 @@ class _Run:
             self.history.disturbed_at = min(self.history.disturbed_at, self.loop.now)
 
     def _await(self, find_problem):
-        deadline = self.loop.now + _PHASE_SECONDS
+        """Wait while entries get finished, because the pauses of a long stream can add up to any time."""
+        deadlines = {}  # By the number of finished entries.
         while problem := find_problem():
+            deadline = deadlines.setdefault(len(self.history.finished), self.loop.now + _PHASE_SECONDS)
             self.loop.require(self.loop.now < deadline, *problem)
             self.loop.sleep(1.0)
 
