@@ -4,7 +4,7 @@ Clients and publishers propose values for later, retry them, look them up and ca
 are set and the log is trimmed. These rules come on top of the invariants of every simulation:
 
 - not lost: A value that was acknowledged and not cancelled is in the final log, and no lookup calls it absent.
-- not early: An entry's time is not before the due time, which is the requested one and never changes.
+- not early: Neither an entry's time nor the true time is before the due time, which is as requested and never changes.
 - not doubled: A value has at most one entry.
 - cancellation certain: A cancelled value never gets an entry, and a cancellation that is too late finds one.
 - in order: Values that wait together get their entries in the order of their due times.
@@ -246,6 +246,8 @@ class DelaySimulation(Simulation):
             value = self.values[json.loads(command.values[0])]
             if len(self._entries_of(value)) > 1:
                 self._fail(NOT_DOUBLED, f"{value.id} has the entries {self._entries_of(value)}")
+            if not self._jump_seconds and _unix(self.world.now) + _SKEW_MILLISECONDS < self._earliest(value):
+                self._fail(NOT_EARLY, f"{value.id} is appended at {self.world.now:.3f} s, for {value.request()}")
 
     def _entries_of(self, value):
         return [entry for entry in self._log.entries if entry.value == value.text]
@@ -276,15 +278,19 @@ class DelaySimulation(Simulation):
             self._fail(CERTAIN, f"{value.id} was cancelled, but has the entry {entries[0]}")
         if not value.is_cancelled and [(each.id, each.stream) for each in entries] != [(value.id, value.stream)]:
             self._fail(NOT_LOST, f"{value.id} has the entries {entries}")
-        # If all clocks go back during the release of a value, its cancellation completes that release.
-        is_excused = value.may_be_cancelled and self._jump_seconds < 0
-        if entries and not is_excused and entries[0].time < max(value.due, self._earliest(value)):
+        if entries and not self._may_be_hurried(value) and entries[0].time < max(value.due, self._earliest(value)):
             self._fail(NOT_EARLY, f"{value.id} is due at {value.due}, but has the entry {entries[0]}")
+
+    def _may_be_hurried(self, value):
+        """Return whether a cancellation may have completed a release, during which the leader's time went back."""
+        is_set_back = any(each.kind == WALL_CLOCK_SET and each.amount < 0 for each in self.plan.faults)
+        return value.may_be_cancelled and is_set_back
 
     def _judge_order(self):
         released = [value for value in self.values.values() if value.due and not value.is_cancelled]
         for first, second in permutations(released, 2):
             has_waited = _unix(first.acknowledged_at) + _SKEW_MILLISECONDS < second.due
+            has_waited &= not self._may_be_hurried(second)
             if has_waited and first.due < second.due and self._log.revisions[first.id] > self._log.revisions[second.id]:
                 self._fail(IN_ORDER, f"{second.id} is due after {first.id}, but precedes it")
 
