@@ -71,6 +71,7 @@ def test_a_worker_joins_again_beside_its_long_call_and_does_not_repeat_it(worker
         end_claims(client)
         workers.append(5)
         eventually(lambda v=version: len({call.stream for call in workers.calls if call.version == v}) == 4, 20)
+        workers.until(lambda status: status.workers)  # Those calls may have come before it noticed the loss.
     assert handle.hung_count == 1
     assert "order/0" not in {call.stream for call in workers.calls}
     worker.stop()
