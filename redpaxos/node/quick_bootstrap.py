@@ -1,6 +1,8 @@
-"""Skip the two waits of a bootstrap, in a new cluster whose name and transport no other cluster can share.
+"""Skip the waits of a bootstrap, in a new cluster whose name and transport no other cluster can share.
 
 A new acceptor listens for a foreign cluster, and a proposer delays its first election so that it meets no competitor.
+An acceptor in an actor of its own then learns the cluster's id only from the leader's next heartbeat.
+
 These functions only let those timers expire early. They change no setting, so a slow machine keeps its leader.
 """
 
@@ -13,6 +15,7 @@ from random import SystemRandom
 from redpaxos.node.node import Node, expire_timer
 from redpaxos.paxos.election.candidate import FIRST_ELECTION
 from redpaxos.paxos.membership.admission import LISTEN
+from redpaxos.paxos.messages.local import HEARTBEAT
 from redpaxos.paxos.settings import Settings
 
 _START_SECONDS = 5.0
@@ -71,6 +74,7 @@ class GradualBootstrap:
         self.is_private = False
         self._may_have_run = False
         self._has_begun_election = False
+        self._has_spread_id = False
         self._electing = threading.Lock()
 
     def note_started(self, node: Node) -> None:
@@ -87,3 +91,9 @@ class GradualBootstrap:
         with self._electing:
             if not self._has_begun_election and all(names.issuperset(node.config.members) for node in connected):
                 self._has_begun_election = begin_election(connected)
+
+    def note_id_decided(self, leader: Node) -> None:
+        """Send one early heartbeat. The leader counts heartbeats to check its quorum, so more could depose it."""
+        if self.is_private and not self._has_spread_id:
+            self._has_spread_id = True
+            expire_timer(leader, HEARTBEAT)

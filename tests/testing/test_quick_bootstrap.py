@@ -11,7 +11,7 @@ from redpaxos.node.node import expire_timer
 from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.election.candidate import FIRST_ELECTION, Candidate
 from redpaxos.paxos.membership import admission
-from redpaxos.paxos.messages.local import Begin
+from redpaxos.paxos.messages.local import HEARTBEAT, Begin
 from redpaxos.paxos.settings import Settings
 from redpaxos.testing import LocalCluster
 from redpaxos.transport.open import open_transport
@@ -61,6 +61,17 @@ def test_actors_wait_for_neither_timer(endless_waits, redpaxos_network, first_ca
     else:
         fakeredis.FakeRedis(server=network.server).publish(f"redpaxos:{network.cluster}:propose", '{"value": 1}')
         assert network.chosen()["revision"] == 1
+
+
+def test_the_acceptors_learn_the_clusters_id_without_waiting_for_a_heartbeat(monkeypatch, skipped, redpaxos_network):
+    monkeypatch.setattr("redpaxos.actors.network._STATUS_SECONDS", 20)
+    settings = Settings(heartbeat_seconds=60, retry_seconds=60, election_timeout_seconds=600)
+    acceptors = [Acceptor.start(redpaxos_network, n, [1, 2, 3], settings=settings) for n in (1, 2, 3)]
+    Proposer.start(redpaxos_network, 1, acceptors, settings=settings)
+    assert redpaxos_network.leader() == "p1"
+    reports = redpaxos_network._connected_reports()  # noqa: SLF001
+    assert [bool(report["cluster_id"]) for report in reports] == [True] * 4
+    assert skipped.count(HEARTBEAT) <= 1
 
 
 def test_a_cluster_that_may_exist_already_keeps_its_waits(skipped, redpaxos_network):
