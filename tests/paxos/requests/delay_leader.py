@@ -23,13 +23,14 @@ class Delaying(Announcing):
         self.handler = self.roles.role(DelayHandler)
         self.set_clocks(NOW)
 
-    def set_clocks(self, unix_milliseconds, members=MEMBERS):
-        """Set this node's clock, and let these members confirm it."""
+    def set_clocks(self, unix_milliseconds, members=MEMBERS, error_milliseconds=0):
+        """Set this node's clock, and let these members report the same time, plus an error."""
         time = self.context.time
         time.milliseconds += 1
         time.unix_milliseconds = unix_milliseconds
+        reading = unix_milliseconds + error_milliseconds
         for member in members:
-            reply = ProbeReply(self.context.first_number + 1, False, FIRST, 0, 0, time.milliseconds, unix_milliseconds)
+            reply = ProbeReply(self.context.first_number + 1, False, FIRST, 0, 0, time.milliseconds, reading)
             self.roles.role(MajorityClock).handle(member, reply)
 
     def receive(self, message, source="p1"):

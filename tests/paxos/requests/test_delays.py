@@ -168,6 +168,19 @@ def test_a_delay_waits_until_a_majority_confirms_a_clock_that_was_set_back():
     assert leader.tick() == [WAITING | {"due": NOW - DAY + 5000}]
 
 
+def test_delays_that_the_clocks_cannot_start_get_the_reason_and_hold_up_no_other_request():
+    leader = DelayLeader()
+    leader.set_clocks(NOW - DAY, members=["a1"])
+    leader.set_clocks(NOW - DAY, members=["a2"], error_milliseconds=DAY)
+    for number in range(300):
+        assert leader.ask(**MAIL | {"id": f"mail-{number}"}) == []
+    assert leader.ask(id="later", value=1, at=NOW) == []
+    *refusals, answer = leader.tick(3000) + leader.tick()
+    assert answer == {"id": "later", "status": "waiting", "due": NOW}
+    assert len(refusals) == 300
+    assert all(each["reason"].startswith("unknown: no majority of the members agrees on the time") for each in refusals)
+
+
 @pytest.mark.parametrize(("value", "count"), [(MAIL["value"], 0), ("other", 1)])
 def test_an_ordinary_proposal_takes_a_waiting_id_and_a_lost_value_is_reported(leader, value, count):
     assert leader.publish({"id": "mail", "value": value, "stream": "mails"})[0]["revision"] == 1
