@@ -45,6 +45,7 @@ class Backlog(Struct, eq=False):
     failure: Failure | None = None
     cause: BaseException | None = None  # Set while its first entry is due to become a dead letter.
     single_end: int = 0  # As in Straggler.
+    key_position: int = 0  # The position that was read from its key, if any.
 
     @property
     def position(self) -> int:

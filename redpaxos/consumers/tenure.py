@@ -135,6 +135,7 @@ class Tenure:
         marks = [each for other, each in stored.record.marks.items() if other in stored.workers and other != token]
         with self._dispatcher.lock:
             now = monotonic()
+            schedule.stored_shards = stored.record.shards
             schedule.set_hung(self._dispatcher.hung_revisions().union(*(each.hung for each in marks)))
             for name, old, new in edits:
                 if schedule.shard_of(name) in kept:

@@ -29,6 +29,7 @@ class Bench:
         for revision, suspect in dict(suspects).items():
             shards[shard_of(streams[revision - 1])].suspects[revision] = suspect
         self.record = Record("", shards)
+        self.schedule.stored_shards = shards
         shares.adopt(self.schedule, self.record, 7, {}, self.now)
         self.schedule.fresh.add_page(self.log, len(self.log) + 1, is_at_end=True)
 

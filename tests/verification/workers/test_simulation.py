@@ -32,6 +32,10 @@ def test_the_late_success_of_a_lost_worker_passes_no_entry_that_another_is_repea
     check([500896, 501054])
 
 
+def test_a_skip_outlasts_two_workers_that_die_between_their_keys_and_their_shards():
+    check([7002264, 7007073])
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_many_seeds_obey_the_rules():
