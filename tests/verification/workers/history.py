@@ -70,6 +70,7 @@ class History:
         self._appended_at = {}
         self._repeats = Counter()  # By claim.
         self._kills = Counter()  # By revision.
+        self._suspects = set()  # As stored. A recorded call need not have begun.
 
     def add(self, entry):
         lane = f"{entry.revision}/{entry.stream}" if self._options.is_unordered else entry.stream
@@ -101,7 +102,7 @@ class History:
             self._check_overlap(call, revision)
             self._check_repeat(revision)
             self._check_attempt(call, revision)
-            if self._was_cut_short(revision):  # The fault lasts while the other lanes wait for its suspects.
+            if revision in self._suspects:  # A fault lasts while the other lanes wait for its suspects.
                 self.disturbed_at = max(self.disturbed_at, self._loop.now)
             self.calls[revision].append(call)
         self.running.append(call)
@@ -193,10 +194,6 @@ class History:
             pause_seconds = inf if isinstance(last.error, GiveUp) else getattr(last.error, "after", 0.0)
             self._require(now >= last.ended + pause_seconds, "attempts", f"{revision} ignores {last.error!r}")
 
-    def _was_cut_short(self, revision):
-        """Return whether the last call for an entry has ended with its worker."""
-        return any(not call.is_done and call.ended < inf for call in self.calls[revision][-1:])
-
     def _is_overdue(self, call):
         return 0 < self._options.limit_seconds <= min(call.ended, self._loop.now) - call.began + 0.05
 
@@ -221,6 +218,7 @@ class History:
         """Check the keys after a write. Any write may be the last of its worker."""
         (stored,) = consumers_in(item for key, item in sorted(items.items()) if key < STREAM_KEYS)
         record = stored.record
+        self._suspects = {revision for shard in record.shards for revision in shard.suspects}
         pairs = [
             (key.removeprefix(STREAM_KEYS).split("/", 2)[2], _decode_straggler(item.value))
             for key, item in items.items()
