@@ -132,7 +132,8 @@ class Mirror:
             new = changes[name]
             was_parked = old is not None and new is not None and old.error and old.position == new.position
             if new is not None and new.error and not was_parked:
-                self._failure_log.note_parked(record.stream_of(name), new.position, new.error)
+                stream = record.stream_of(name)
+                self._failure_log.note_parked(stream, new.position, new.error, is_unordered=record.is_unordered)
 
 
 def _has_new_error(old: Straggler | None, new: Straggler) -> bool:

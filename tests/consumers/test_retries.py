@@ -91,7 +91,7 @@ def test_the_status_names_a_slow_call(workers, released, monkeypatch):
     workers.until(lambda status: not status.slow_calls)
 
 
-def test_unordered_workers_share_one_stream_and_park_single_entries(workers):
+def test_unordered_workers_share_one_stream_and_park_single_entries(workers, caplog):
     together = threading.Barrier(2)
     workers.append(1, 2)
     workers.drain(lambda entry: together.wait(60), unordered=True, concurrency=2, fail_fast=True)
@@ -100,6 +100,7 @@ def test_unordered_workers_share_one_stream_and_park_single_entries(workers):
     workers.until(lambda _: workers.append(1, 64) or {call.worker for call in workers.calls} == {0, 1, 2})
     workers.until(lambda status: not status.lag)
     assert [(each.stream, each.revision) for each in workers.status().parked] == [("order/0", 5)]
+    workers.until(lambda _: "has parked an entry of stream 'order/0' at revision 5" in caplog.text)
     assert len(workers.calls) == workers.last_versions["order/0"] - 1
     with pytest.raises(RejectedError, match="is unordered"):
         workers.drain()
