@@ -42,6 +42,7 @@ def propose_each(thread: ClientThread, proposals: Iterable[Proposal], seconds: f
             raise invalid
     except RedpaxosError as error:
         error.index = len(entries)
+        error.add_note(f"propose_each() has stopped at index {error.index}")
         raise
     return entries
 

@@ -68,6 +68,7 @@ def test_the_call_stops_at_a_refused_or_invalid_proposal(cluster, name, stored, 
     with pytest.raises(kind, match=cause) as raised:
         cluster.propose_each(rows, timeout=60)
     assert (raised.value.index, stored()) == (2, [0, 1])
+    assert raised.value.__notes__ == ["propose_each() has stopped at index 2"]
 
 
 def test_an_id_cannot_have_two_values_in_one_call(cluster, name, stored):
