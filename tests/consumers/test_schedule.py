@@ -164,6 +164,20 @@ def test_a_skip_during_a_retry_waits_for_that_call():
     assert bench.drain() == [2]
 
 
+@pytest.mark.parametrize("stale", [Shard(1), Shard(2, stragglers={"a": Straggler(1, 1)})])
+def test_the_key_with_a_skip_stays_until_the_stored_shard_has_passed_the_entry(stale):
+    bench = Bench("a", attempts=1)
+    bench.drain({1: KeyError()})
+    schedule = bench.schedule
+    schedule.stored_shards = [stale] * SHARD_COUNT
+    schedule.adopt_edit("a", schedule.backlogs["a"].straggler(), Straggler(2, 1), bench.now)
+    shards = shares.own_shards(schedule, bench.record, 10**6, bench.now)
+    assert shares.take_changes(schedule) == {"a": Straggler(2, 1)}
+    schedule.stored_shards = [shards[number] for number in range(SHARD_COUNT)]
+    schedule.sweep(bench.now)
+    assert shares.take_changes(schedule) == {"a": None}
+
+
 def test_a_skip_that_arrives_late_is_no_retry_of_the_next_entry():
     bench = Bench("aa", attempts=1)
     bench.drain({1: KeyError()})
