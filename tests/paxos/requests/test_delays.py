@@ -168,7 +168,7 @@ def test_a_delay_waits_until_a_majority_confirms_a_clock_that_was_set_back():
     assert leader.tick() == [WAITING | {"due": NOW - DAY + 5000}]
 
 
-def test_delays_that_the_clocks_cannot_start_get_the_reason_and_hold_up_no_other_request():
+def test_delays_that_the_clocks_cannot_start_get_the_reason_and_give_way():
     leader = DelayLeader()
     leader.set_clocks(NOW - DAY, members=["a1"])
     leader.set_clocks(NOW - DAY, members=["a2"], error_milliseconds=DAY)
