@@ -420,7 +420,7 @@ MUTANTS = (
     ),
     Mutant(
         "a consumer forgets a stream that is ahead of its shard",
-        "Schedule._settle",
+        "Schedule._is_passed",
         "backlog.last < self.fresh.position or",
         "True or",
         REPEATS,
