@@ -15,7 +15,7 @@ from argparse import ArgumentParser
 from collections import Counter
 from contextlib import ExitStack
 from functools import partial
-from itertools import cycle
+from itertools import cycle, filterfalse
 from pathlib import Path
 from random import Random
 from tempfile import TemporaryDirectory
@@ -24,7 +24,7 @@ from urllib.request import ProxyHandler, build_opener
 import redpaxos
 import redpaxos.asyncio
 from redpaxos.cli.demo.redis_server import start_child
-from redpaxos.consumers.failures import ABANDONED, DEATHS
+from redpaxos.consumers.failures import DEATHS
 from tests.consumers.checker import Call, calls_of, entries_of, problems_of
 from tests.helpers.cluster import LAYOUTS, NODES, Cluster, eventually
 from tests.helpers.parts import Ended, parse_arguments, spans, work_off
@@ -52,6 +52,11 @@ KINDS = [
     (False, {"concurrency": 1, **RECOVERY}),
 ]
 COMMAND = (None, {})
+
+
+def can_abandon(kind):
+    is_async, options = kind
+    return not is_async and "time_limit" in options
 
 
 def handle_in_command(entry):
@@ -102,6 +107,7 @@ class Run:
     def __init__(self, held, seed, kinds, layout):
         self.held, self.chance = held, Random(seed)
         self.kinds, self.running_counts, self.ports = cycle(kinds), {}, {}
+        self.abandoning = set()
         directory = Path(held.enter_context(TemporaryDirectory()))
         self.ledger = directory / "calls"
         self.server = held.enter_context(RedisServer())
@@ -125,6 +131,8 @@ class Run:
         worker = start_child(command, sys.stderr.fileno())
         if is_async is None:
             self.ports[worker.pid] = port
+        if can_abandon((is_async, options)):
+            self.abandoning.add(worker)
         self.held.callback(worker.wait)
         self.held.callback(worker.kill)
         self.running_counts[worker.pid] = options.get("concurrency", 1) * options.get("batch", 1)
@@ -135,7 +143,7 @@ class Run:
             status = self.client.consumer("billing").status()
             self.positions.append(status.next_revision)
             for parked in status.parked:
-                if parked.error.startswith((DEATHS, ABANDONED)):  # Only these need an operator.
+                if parked.error.startswith(DEATHS):  # Only these need a retry.
                     self.client.consumer("billing").retry(parked.stream)
             time.sleep(0.05)
             return holds(status)
@@ -154,6 +162,14 @@ class Run:
         self.stopped.append(self.workers.pop())
         self.stopped[-1].terminate()
         self.workers.append(self.start_worker())
+
+    def end_hangs(self):
+        """Replace the workers that may have abandoned calls, whose streams stay parked until those calls end."""
+        self.kinds = filterfalse(can_abandon, self.kinds)
+        for worker in self.abandoning.intersection(self.workers):
+            self.workers.remove(worker)
+            self.workers.append(worker)
+            self.stop_worker()
 
     def freeze_worker(self):
         frozen, *others = self.workers
@@ -206,6 +222,8 @@ def part(seed, entry_count, layout=NODES):
                 time.sleep(run.chance.random() / 2)
                 run.chance.shuffle(run.workers)
                 getattr(run, fault)()
+            run.until(lambda status: not status.lag)
+            run.end_hangs()
             run.await_workers(run.workers)
             run.until(lambda status: not status.lag and not status.parked)
             run.until(lambda status: run.client.first_revision() == status.next_revision - 100)

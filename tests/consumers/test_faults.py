@@ -12,6 +12,6 @@ def test_100000_entries_pass_the_checker_while_handlers_fail_and_hang_and_proces
     record_property("result", ended)
     assert not ended.is_wrong, ended
     logged = capfd.readouterr().err
-    for fault in ("has parked", "one by one", "a retry failed", "exceeded its time limit", "silent for its ttl"):
+    for fault in ("has parked", "one by one", "attempt 3 failed", "exceeded its time limit", "silent for its ttl"):
         assert fault in logged
-    assert "a worker has ended" not in logged
+    assert "a worker has ended with" not in logged
