@@ -77,7 +77,7 @@ def test_a_quorum_without_a_witness_is_excused_unless_the_plan_has_witnesses():
 
 @pytest.mark.prove
 def test_copies_and_emptied_disks_do_no_harm_among_other_faults():
-    assert fired_without_violation(plans(copying, range(30)))["copy stopped"] > 5
+    assert fired_without_violation(plans(copying, range(90)))["copy stopped"] > 5
     assert fired_without_violation(plans(emptying, range(15)))[EMPTIED] > 3
 
 
