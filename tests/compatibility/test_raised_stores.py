@@ -49,7 +49,7 @@ def test_a_node_that_crashed_after_raising_one_store_raises_the_other(redis_serv
 
         cluster.start("n1", "n3", options=options)
         assert client.propose(21).revision == 21
-        assert [entry.value for entry in client.log(node="n1")] == list(range(1, 22))
+        assert [entry.value for entry in client.log(node="n1", needs_quorum=True)] == list(range(1, 22))
     assert min(versions(tmp_path, storage)) >= OLDEST_RELEASE
 
 
