@@ -85,6 +85,19 @@ class Namespace:
     def field(self, resource, path):
         return self.run(f"kubectl get {resource} --output 'jsonpath={{{path}}}'")
 
+    def delete_pods(self, command, *names):
+        """Run a command that deletes pods of the StatefulSet, and wait for their successors.
+
+        The command needs `--wait=false`, because kubectl can mistake a quickly recreated object for the old one.
+        """
+        old = {pod["metadata"]["uid"] for pod in self.pods()}
+        self.run(command)
+
+        def successors():
+            return {pod["metadata"]["name"] for pod in self.pods() if pod["metadata"]["uid"] not in old}
+
+        eventually(lambda: successors() == set(names), DEADLINE_SECONDS)
+
     def await_ready(self):
         eventually(lambda: sum(map(is_ready, self.pods())) == 3, DEADLINE_SECONDS)
 
@@ -155,7 +168,7 @@ def test_a_node_rejoins_after_its_claim_is_deleted(namespace, deployed):
     claim = ("pvc/data-redpaxos-1", ".metadata.uid")
     old = namespace.field(*claim)
     namespace.run("kubectl exec redpaxos-0 -- redpaxos status --check --node redpaxos-2 --timeout 60")
-    namespace.run(delete)
+    namespace.delete_pods(delete, "redpaxos-1")
     namespace.await_ready()
     assert namespace.field(*claim) != old
     namespace.run("kubectl exec redpaxos-1 -- redpaxos status --check --node redpaxos-1 --timeout 60")
@@ -180,7 +193,7 @@ def test_a_cluster_that_was_changed_by_commands_returns_to_its_manifests(namespa
     namespace.run("kubectl scale deployment shop --replicas 6")
     eventually(lambda: namespace.field("statefulset/redpaxos", ".status.observedGeneration") == "2", DEADLINE_SECONDS)
     eventually(lambda: len(namespace.pods()) == 3, DEADLINE_SECONDS)
-    namespace.run("kubectl delete pod redpaxos-0 redpaxos-1 redpaxos-2")
+    namespace.run("kubectl delete pod redpaxos-0 redpaxos-1 redpaxos-2 --wait=false")
     eventually(lambda: namespace.tags() == ["2"] * 3, DEADLINE_SECONDS)
     assert "conflict" in namespace.run(f"! {APPLY} 2>&1")
     namespace.run(mistake)
@@ -306,7 +319,8 @@ def test_the_recovery_on_kubernetes_works_as_printed(namespace, deployed):
     (first_id,) = re.findall(r"^cluster id: (\w+)", namespace.run(status), re.MULTILINE)
     namespace.run(f"""sed -i '1i cluster_id = "{first_id}"' config.toml""")
     namespace.run("kubectl exec redpaxos-0 -- redpaxos status --check --node redpaxos-0 --timeout 60")
-    namespace.run("kubectl delete pvc data-redpaxos-1 data-redpaxos-2; kubectl delete pod redpaxos-1 redpaxos-2")
+    namespace.run("kubectl delete pvc data-redpaxos-1 data-redpaxos-2 --wait=false")
+    namespace.delete_pods("kubectl delete pod redpaxos-1 redpaxos-2 --wait=false", "redpaxos-1", "redpaxos-2")
     eventually(lambda: not kubelet.runs_deleted_pod(), DEADLINE_SECONDS)
     namespace.run(rescue)
     load_users(namespace, server, "main2")
