@@ -257,13 +257,15 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
     with child:
         assert child.stdout is not None
         # The pipe may never reach EOF if the command leaves an agent running, so wait for the command to exit.
-        collect = _collector(child.stdout.fileno(), given)
+        pipe = child.stdout.fileno()
+        os.set_blocking(pipe, False)
         # The command has a session of its own, so it would outlive this process unless it is killed at exit.
         end = atexit.register(partial(_end_group, child, os.getpid()))
         while code is None and time.monotonic() < until:
             with suppress(subprocess.TimeoutExpired):
                 code = child.wait(_READ_SECONDS)
-            collect()
+            with suppress(BlockingIOError):
+                given.extend(os.read(pipe, _LOGIN_BYTES + 1))
             if len(given) > _LOGIN_BYTES:
                 break
         if code is None:
@@ -274,27 +276,6 @@ def _run_command(command: tuple[str, ...], server: str) -> bytes:
     if code is None:
         raise OSError(f"it did not exit within {ASK_SECONDS:g} s")
     raise OSError(f"it exited with code {code}; run it manually to see why")
-
-
-def _collector(pipe: int, output: bytearray) -> Callable[[], None]:
-    """Return a function that appends a pipe's available data to `output`, without relying on EOF."""
-
-    def read_available() -> None:
-        with suppress(BlockingIOError):
-            output.extend(os.read(pipe, _LOGIN_BYTES + 1))
-
-    def read_to_end(descriptor: int) -> None:
-        with open(descriptor, "rb", buffering=0) as file:
-            while chunk := file.read(_LOGIN_BYTES + 1 - len(output)):
-                output.extend(chunk)
-
-    if hasattr(os, "set_blocking"):
-        os.set_blocking(pipe, False)
-        return read_available
-    # On Windows, Python 3.11 has only blocking pipes.
-    reader = threading.Thread(target=read_to_end, args=(os.dup(pipe),), name="redpaxos-login-output", daemon=True)
-    reader.start()
-    return partial(reader.join, timeout=1.0)
 
 
 def _end_group(child: subprocess.Popen[bytes], parent: int) -> None:

@@ -18,7 +18,7 @@ jobs:
     timeout-minutes: 90
     container:
       # .ci/run needs root on Debian.
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       # The tests create mount and network namespaces, and wait until orphaned processes are reaped.
       options: --privileged --init
     steps:
@@ -39,7 +39,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 60
     container:
-      image: python:3.11-bookworm
+      image: python:3.15-bookworm
       options: --privileged --init
     steps:
       - uses: actions/checkout@v5

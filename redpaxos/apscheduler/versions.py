@@ -17,7 +17,7 @@ from apscheduler.schedulers.blocking import BlockingScheduler
 
 from redpaxos.errors import RejectedError
 
-_TESTED = "APScheduler 3.10 and 3.11, and Python 3.11 to 3.14"
+_TESTED = "APScheduler 3.10 and 3.11, and Python 3.15"
 
 
 def check_private_parts() -> None:

@@ -4,7 +4,7 @@ A *field* is stored, and a `ClassVar` is not. An attribute without an annotation
 constant, or a library's object such as a logger.
 """
 
-import sys
+from annotationlib import Format
 from collections.abc import Iterator, MutableMapping, MutableSequence, MutableSet
 from contextlib import suppress
 from types import NoneType
@@ -20,8 +20,6 @@ _STORED = "stored"
 _INITIAL_TYPES = (int, float, str, bytes, bool, NoneType, tuple)
 _CONTAINERS = (MutableMapping, MutableSequence, MutableSet)
 _PROTOCOL_FLAGS = ("_is_protocol", "_is_runtime_protocol")
-# Since Python 3.14, an annotation may use names that are imported only for type checkers. 3 is `Format.FORWARDREF`.
-_HINT_OPTIONS: dict[str, Any] = {"format": 3} if sys.version_info >= (3, 14) else {}
 
 
 class AmbiguousClassError(ConfigurationError):
@@ -30,7 +28,8 @@ class AmbiguousClassError(ConfigurationError):
 
 def class_hints(kind: object) -> dict[str, Any]:
     """Return the annotations of a class or of its `__init__`."""
-    return get_type_hints(kind, include_extras=True, **_HINT_OPTIONS)
+    # An annotation may use names that are imported only for type checkers.
+    return get_type_hints(kind, include_extras=True, format=Format.FORWARDREF)
 
 
 def class_variables(kind: type) -> set[str]:

@@ -6,7 +6,6 @@ subprocesses. The wrappers only take notes, and only within a call that has a ti
 """
 
 import asyncio
-import sys
 from asyncio.subprocess import Process
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
@@ -78,21 +77,3 @@ def _install_wrappers() -> None:
 
     Future.add_done_callback = note_future  # type: ignore[method-assign, assignment]
     Process.__init__ = note_child  # type: ignore[method-assign, assignment]
-
-
-@cache
-def convert_stop_iteration() -> None:
-    """Turn an executor's StopIteration into a RuntimeError, as Python 3.13 does. Its task would wait forever."""
-    if sys.version_info >= (3, 13):
-        return
-    futures: Any = asyncio.futures
-    convert = futures._convert_future_exc  # noqa: SLF001
-
-    def converted(error: BaseException) -> Any:
-        if not isinstance(error, StopIteration):
-            return convert(error)
-        replacement = RuntimeError("a function in an executor raised StopIteration")
-        replacement.__cause__ = error
-        return replacement
-
-    futures._convert_future_exc = converted  # noqa: SLF001

@@ -146,6 +146,6 @@ def _fields_of(kind: type) -> Iterable[str] | None:
 def _name_of(kind: type) -> str:
     """Return a name under which other processes can find the class, in any Python version."""
     module = kind.__module__
-    if module.startswith("pathlib."):  # Python 3.13 has its paths in a submodule.
+    if module.startswith("pathlib."):  # Python 3.13 had its paths in a submodule.
         module = "pathlib"
     return f"{module}:{kind.__qualname__}"

@@ -7,6 +7,7 @@ the result, the record also holds the result's *exact form*, which includes type
 import inspect
 import re
 import reprlib
+from annotationlib import Format, get_annotations
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cache, partial
@@ -21,7 +22,6 @@ from msgspec.structs import astuple, replace
 from redpaxos.errors import RejectedError
 from redpaxos.once.exact import COLLECTIONS, ExactJson, UnstorableError, drop_cache, is_model
 from redpaxos.once.record import JobRecord
-from redpaxos.support.signatures import annotations_of
 
 WHY_AT_QUOTA = "the cluster has reached its quota"
 """The implied reason when a record has neither a result nor a reason, because the quota left no space."""
@@ -143,7 +143,8 @@ def result_classes(function: Callable[..., Any], is_allowed: Callable[[type], bo
 def _return_annotation(function: Callable[..., Any]) -> Any:
     """Return the function's return annotation, even if its other annotations cannot be resolved."""
     try:
-        only_return = SimpleNamespace(__annotations__={"return": annotations_of(function)["return"]})
+        annotations = get_annotations(function, format=Format.FORWARDREF)
+        only_return = SimpleNamespace(__annotations__={"return": annotations["return"]})
         return get_type_hints(only_return, getattr(inspect.unwrap(function), "__globals__", {}))["return"]
     except (AttributeError, KeyError, NameError, SyntaxError, TypeError):
         # The function has no annotation, or the annotation names what only a type checker imports.

@@ -29,9 +29,6 @@ from redpaxos.paxos.role_group import RoleGroup
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.values import SLOW_VALUE_BYTES
 
-# In Python 3.11, looking up an enum member costs a function call.
-_DONE = ResultKind.DONE
-
 Request = Call | Submit | SubmitAppend | JsonCommands
 """The requests that the fast path may propose."""
 
@@ -157,7 +154,7 @@ class LeaderFastPath:
         if self._watchers is not None and self._watchers.size_bytes and self._watchers.find_affected():
             return None
         client, result = report.results[0]
-        return Send(client, Results((result,), report.slot + 1)) if result.kind is _DONE else None
+        return Send(client, Results((result,), report.slot + 1)) if result.kind is ResultKind.DONE else None
 
     def settle(self, executed: Effects, *, is_answered: bool) -> Effects:
         """Advance the roles past the chosen slot, and return their effects merged with `executed`.

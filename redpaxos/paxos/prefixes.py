@@ -1,4 +1,4 @@
-"""Find the common prefix of keys. This replaces os.path.commonprefix(), which Python 3.15 deprecates."""
+"""Find the common prefix of keys. This replaces os.path.commonprefix(), which is deprecated."""
 
 from collections.abc import Collection
 

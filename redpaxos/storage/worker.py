@@ -30,7 +30,7 @@ class Worker:
         try:
             if self._thread.ident is None:
                 self._thread.start()
-        except RuntimeError:  # Python 3.12 cannot start threads at exit, when a node saves its last snapshot.
+        except RuntimeError:  # Python cannot start threads at exit, when a node saves its last snapshot.
             # Without the thread, the caller does the work itself.
             _call(done, work, arguments)
         else:

@@ -33,9 +33,6 @@ def make_thread(name: str, run: Callable[[], object]) -> threading.Thread:
 
 def start_thread(name: str, run: Callable[[], object]) -> threading.Thread:
     """Create a thread, start it, and return it. Raises RuntimeError during interpreter shutdown."""
-    if sys.is_finalizing():
-        # Python 3.11 would wait forever for the thread to start. Later versions raise this themselves.
-        raise RuntimeError("cannot start a thread at interpreter shutdown")
     thread = make_thread(name, run)
     thread.start()
     return thread

@@ -1,6 +1,5 @@
 """A node refuses a class whose attribute may be either state or a constant, and names the annotation to add."""
 
-import sys
 
 import pytest
 
@@ -111,7 +110,5 @@ def test_a_default_that_could_hide_a_derived_attribute_needs_an_annotation():
 def test_only_fields_need_annotations_that_can_be_resolved():
     with pytest.raises(ConfigurationError, match="Missing"):
         Deploy("total: 'list[Missing]' = []")
-    # Before Python 3.14, the class statement itself evaluates annotations.
-    logger = "Missing" if sys.version_info >= (3, 14) else "logging.Logger"
-    body = f"log: ClassVar[{logger}] = logging.getLogger(); total: int = 0\ndef _help(self, log: {logger}): ..."
+    body = "log: ClassVar[Missing] = logging.getLogger(); total: int = 0\ndef _help(self, log: Missing): ..."
     assert Deploy(body).do("self.total = 1").show("self.total") == "1"

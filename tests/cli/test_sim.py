@@ -52,7 +52,7 @@ def test_a_seed_that_does_not_fail_cannot_be_shrunk(redpaxos: Redpaxos) -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("credulous_learners")
 def test_a_violation_is_printed_with_its_seed_and_is_exit_code_3(redpaxos: Redpaxos) -> None:
-    # Since Python 3.14 a worker is not a fork of this process, so it would not have the mutant.
+    # A worker is not a fork of this process, so it would not have the mutant.
     result = redpaxos("sim", "run", "--seed", "2", "--runs", "3", "--jobs", "1")
     assert result.exit_code == 3, result.output
     assert "seed 2: " in result.output

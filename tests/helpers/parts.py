@@ -85,8 +85,7 @@ def command_of(part: Part) -> str:
 
 def parse_arguments(parser: ArgumentParser, default_count: int) -> Namespace:
     """Read a command line that ends as that of every engine: `[COUNT [FILE [SEED]]]`."""
-    # The parts are functions of a __main__.py, which only a fork knows. Since Python 3.14, workers are not forked by
-    # default.
+    # The parts are functions of a __main__.py, which only a fork knows. Workers are not forked by default.
     multiprocessing.set_start_method("fork", force=True)
     parser.add_argument(
         "count", type=int, nargs="?", default=default_count, help=f"how much to do (default: {default_count})"

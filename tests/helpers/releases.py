@@ -8,8 +8,8 @@ A test that uses the fixture `previous_release` declares `@pytest.mark.needs("pr
         assert old("lock.token") > 0
 """
 
+import ast
 import json
-import marshal
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -29,7 +29,7 @@ PACKAGE = ("redpaxos", "paxos", "actors", "transport")
 
 # Runs each line of its input, and answers with the value of the last expression or with the error.
 _INTERPRETER = """
-import ast, json, marshal, sys, traceback
+import ast, json, sys, traceback
 import redpaxos
 
 folder, url, cluster = sys.argv[1:]
@@ -43,7 +43,7 @@ with redpaxos.connect(url, cluster=cluster) as client:
             last = code.body.pop().value if isinstance(code.body[-1], ast.Expr) else ast.Constant(None)
             exec(compile(code, "<test>", "exec"), names)
             value = ast.literal_eval(repr(eval(ast.unparse(last), names)))
-            answer = "", marshal.dumps(value).hex()
+            answer = "", repr(value)
         except Exception as error:
             answer = type(error).__name__, traceback.format_exc()
         print(json.dumps(answer), file=answers, flush=True)
@@ -78,8 +78,7 @@ class OldClient:
         error, text = json.loads(answer)
         if error:
             raise OldClientError(f"{error}\n{text}")
-        # Tests call this from several threads, in which Python 3.11.2 cannot parse literals concurrently.
-        return marshal.loads(bytes.fromhex(text))
+        return ast.literal_eval(text)
 
 
 class Release:

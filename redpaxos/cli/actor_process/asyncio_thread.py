@@ -12,7 +12,7 @@ from typing import Any
 
 from redpaxos.consumers.clock import grace_seconds
 from redpaxos.consumers.job import Options
-from redpaxos.consumers.offloading import begin_work, convert_stop_iteration, within_limit
+from redpaxos.consumers.offloading import begin_work, within_limit
 from redpaxos.support.stacks import describe_stack
 from redpaxos.support.text import printable
 from redpaxos.support.threads import start_thread
@@ -50,7 +50,6 @@ class AsyncioThread:
         self._fail = fail
         self._loop = (_loop_of_module() if takes_over else None) or asyncio.new_event_loop()
         self._loop.set_default_executor(ThreadPoolExecutor(options.max_calls + _SPARE_THREAD_COUNT, "asyncio"))
-        convert_stop_iteration()
         self._closing = threading.Event()
         self._thread = start_thread("redpaxos-asyncio", self._run)
         if options.limit_seconds:

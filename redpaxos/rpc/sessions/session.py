@@ -41,10 +41,6 @@ from redpaxos.rpc.window import Window
 _LONGEST_SEARCH_SECONDS = 1.0
 """Searches can be infrequent, because a new leader notifies the clients that have searched for it."""
 _UNKNOWN = "no answer came in time: the operation may have been executed, or may be later"
-# Enum member lookup is slow in Python 3.11.
-_OPENED = ResultKind.OPENED
-_EXPIRED = ResultKind.EXPIRED
-_REFUSED = ResultKind.REFUSED
 _DONE_KINDS = (ResultKind.DONE, ResultKind.ALIVE)
 # During a restore, an operation with less time left than this is not sent again.
 _LAST_ATTEMPT_SECONDS = 0.5
@@ -345,11 +341,11 @@ class ClientSession:
         self._refusal = ""
         expired: set[int] = set()
         for result in message.results:
-            if result.kind is _OPENED:
+            if result.kind is ResultKind.OPENED:
                 self._note_opened(result)
             elif result.session != self.number:
                 continue  # The result is for another session of this client, or for one that has ended.
-            elif result.kind is _EXPIRED:
+            elif result.kind is ResultKind.EXPIRED:
                 # A result covers consecutive operations from `number` on, and has one body for each.
                 numbers = range(result.number, result.number + len(result.bodies))
                 expired |= self._backlog.unanswered.keys() & numbers
@@ -379,7 +375,7 @@ class ClientSession:
             if pending.is_internal:  # Any response to a keep-alive confirms the session, and unblocks operations.
                 keep_alive.confirmed_at = self._loop.now
             # The log rejects an operation if the session stores too many results, but still renews the session.
-            is_deferred = result.kind is _REFUSED and body == TOO_MANY_KEPT_RESULTS
+            is_deferred = result.kind is ResultKind.REFUSED and body == TOO_MANY_KEPT_RESULTS
             # The cluster renewed the session at `numbered_at` or later, because the operation was first sent then.
             if (is_done or is_deferred) and pending.numbered_at > keep_alive.renewed_at:
                 keep_alive.renewed_at = pending.numbered_at
@@ -401,7 +397,7 @@ class ClientSession:
         if raised is not None:
             # The machine has executed the operation, so its exception is the result of every attempt.
             self._end(pending, CommandRaisedError(raised.reason.decode(), raised.type_name, raised.text))
-        elif kind is _REFUSED:  # No attempt will ever execute the operation under its number.
+        elif kind is ResultKind.REFUSED:  # No attempt will ever execute the operation under its number.
             self._end(pending, self._not_done(pending, reason.decode(errors="replace")))
         elif len(pending.attempts) == 1:
             # A rejection applies to one attempt only: a leader with more permissive settings may have accepted another.

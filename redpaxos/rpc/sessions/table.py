@@ -21,7 +21,6 @@ from redpaxos.rpc.window import Window
 _IDLE_COUNT = 8
 """A client keeps only this many idle sessions, so a program may compute a new `ttl` for each lock."""
 _IDLE_CHECK_SECONDS = 1.0
-_OPENED = ResultKind.OPENED  # Enum member lookup is slow in Python 3.11.
 _session_of = attrgetter("session")
 
 
@@ -91,7 +90,7 @@ class ClientSessions:
                 if session.number in numbers:
                     session.handle_results(message)
             for result in message.results:
-                if result.kind is _OPENED:
+                if result.kind is ResultKind.OPENED:
                     self._close_surplus(result.session, source)
         elif isinstance(message, CallDeclined):
             # A rejection identifies only the attempt, not the session.

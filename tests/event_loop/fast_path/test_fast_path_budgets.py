@@ -1,6 +1,5 @@
 """The cost of a single put with a real server and journal: bytecode instructions, function calls and syncs."""
 
-import sys
 import threading
 from collections import Counter, defaultdict
 from contextlib import ExitStack
@@ -119,9 +118,7 @@ def assert_within(costs, *, instruction_count, call_count):
     """Assert that the median put is within budget. A much lower count would mean that the wrong thread was counted."""
     median = median_low(cost.instruction_count for cost in costs)
     functions = next(cost.by_function for cost in costs if cost.instruction_count == median).most_common()
-    # Each version of Python has other instructions.
-    if sys.version_info < (3, 12):
-        assert instruction_count / 2 < median <= instruction_count, functions
+    assert instruction_count / 2 < median <= instruction_count, functions
     assert call_count / 2 < median_low(cost.call_count for cost in costs) <= call_count, functions
 
 

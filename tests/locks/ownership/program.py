@@ -57,7 +57,7 @@ class Program:
             thing = self.things[rows[0]]
             if thing.is_async and not is_in_task:
                 task = self.loop.create_task(enter(rows, is_in_task=True))
-                # In a fork, asyncio of Python 3.14 swallows the SystemExit of a task, and would run the loop forever.
+                # In a fork, asyncio swallows the SystemExit of a task, and would run the loop forever.
                 task.add_done_callback(lambda _: self.loop.stop())
                 self.loop.run_until_complete(task)
                 return

@@ -3,7 +3,6 @@
 Each cell asserts that no two callers had the same token, the resource is free again, and the client still works.
 """
 
-import asyncio
 import gc
 import json
 import signal
@@ -36,10 +35,8 @@ WAYS = {
     frameworks.through_sync_to_async: lambda row: True,
     frameworks.time_limit_while_holding: lambda row: not row.is_async,
     frameworks.time_limit_while_waiting: lambda row: not row.is_async and row.kind is not Party,
+    frameworks.in_eager_tasks: lambda row: row.is_async,
 }
-# Python has eager tasks from 3.12 on. `on_changing_greenlets` does to a task what they do, on every version.
-if hasattr(asyncio, "eager_task_factory"):
-    WAYS[frameworks.in_eager_tasks] = lambda row: row.is_async
 # Ctrl-C is tried at many lines, which takes seconds for each row.
 MARKS = {ways.interrupted: pytest.mark.slow}
 

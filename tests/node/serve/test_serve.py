@@ -112,7 +112,7 @@ import redpaxos
 def refuse(thread):
     raise RuntimeError("can't create new thread at interpreter shutdown")
 
-atexit.register(setattr, threading.Thread, "start", refuse)  # As Python 3.12 does.
+atexit.register(setattr, threading.Thread, "start", refuse)  # As Python does at its exit.
 atexit.register(lambda: released.release())
 cluster = redpaxos.serve().connect()
 released, forgotten = cluster.lock("released", ttl=600), cluster.lock("forgotten", ttl=600)
@@ -282,7 +282,7 @@ def test_under_gevent_no_thread_continues_or_cleans_up_in_a_forked_child(run):
 
 @pytest.mark.slow
 def test_clients_work_if_gevent_patches_after_redpaxos_was_used(run):
-    # Since 3.12, Python warns of each fork in a process that has threads.
+    # Python warns of each fork in a process that has threads.
     with run(sys.executable, "-W", "ignore:This process:DeprecationWarning", "-c", PATCHES_LATE) as program:
         assert_ends_well(program, "b'child'\n")
 

@@ -1,4 +1,4 @@
-"""Simulate Python 3.11 on Windows in every Python process that has this directory on its PYTHONPATH.
+"""Simulate Windows in every Python process that has this directory on its PYTHONPATH.
 
 It removes the modules, functions and constants that Windows lacks, and imitates its select(), rename() and event loop.
 Paths, the console and the kernel are still those of Linux.
@@ -77,7 +77,7 @@ sys.modules["psutil"] = None  # It refuses this platform, and redis-py imports i
 socket.socketpair.__defaults__ = (socket.AF_UNIX, socket.SOCK_STREAM, 0)
 not_linux.remove(
     os,
-    "fork* register_at_fork pread* pwrite* readv writev [gs]et_blocking get*[ug]id getpgrp setsid setpg* killpg "
+    "fork* register_at_fork pread* pwrite* readv writev get*[ug]id getpgrp setsid setpg* killpg "
     "tc[gs]etpgrp *chown fchmod *statvfs sysconf uname getloadavg nice mkfifo openpty lockf sync wait wait[34] WNOHANG "
     "O_CLOEXEC O_NONBLOCK O_NOCTTY O_DIRECTORY O_NOFOLLOW O_*SYNC ctermid",
 )
