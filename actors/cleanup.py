@@ -5,7 +5,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import cache, partial, wraps
 from time import monotonic
-from typing import Any, TypeAlias
+from typing import Any
 
 import pykka
 
@@ -13,7 +13,7 @@ from redpaxos.support.actor_failures import thread_of_actor
 from redpaxos.support.stacks import describe_stack
 from redpaxos.support.text import printable
 
-_Ref: TypeAlias = "pykka.ActorRef[Any]"
+type _Ref = pykka.ActorRef[Any]
 
 _STOP_SECONDS = 60.0  # Each actor gets this long while its calls can still decide a test's outcome.
 # Otherwise, an application's actor that takes no message for this long hangs. Each further actor then gets less.
@@ -110,7 +110,7 @@ def stop_or_name(actors: Sequence[_Ref]) -> list[str]:
     return _stop_briefly(actors, [])
 
 
-def _stop_briefly(actors: Sequence[_Ref], pending: list["_Stopping"]) -> list[str]:
+def _stop_briefly(actors: Sequence[_Ref], pending: list[_Stopping]) -> list[str]:
     for actor in reversed(actors):
         stopping = _Stopping(actor, _BUSY_SECONDS)
         is_late = any(each.is_in_call for each in pending)

@@ -279,7 +279,7 @@ def _decoded(batch: bytes, decree: str) -> Any:
     for text in _texts_in(batch):
         try:
             values.append(json.loads(text))
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             # Either an integer is too long for Python, or this is the placeholder of an entry without a value.
             with suppress(ValueError, RecursionError):
                 values.append(json.loads(text, parse_int=_to_integer))

@@ -38,7 +38,7 @@ class Subscription:
         *,
         from_revision: int | None,
         cluster_id: str,
-        report: Callable[["Subscription", Exception], None],
+        report: Callable[[Subscription, Exception], None],
     ) -> None:
         """The subscription ends when `closing` is set, and calls `report` once if it cannot continue without a gap."""
         self.receiver = receiver

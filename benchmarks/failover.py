@@ -53,7 +53,7 @@ class Load:
             threading.Thread(target=self._run, args=(f"key-{number}",), daemon=True) for number in range(thread_count)
         ]
 
-    def __enter__(self) -> "Load":
+    def __enter__(self) -> Load:
         for thread in self._threads:
             thread.start()
         return self
@@ -70,7 +70,7 @@ class Load:
             number += 1
             try:
                 self._client.kv.put(key, b"%d" % number, timeout=_DEADLINE_SECONDS)
-            except (NotDoneError, OutcomeUnknownError):
+            except NotDoneError, OutcomeUnknownError:
                 continue
             self.times.append(time.monotonic())
             self.acknowledged[key] = number

@@ -13,21 +13,18 @@ from collections.abc import Callable, Generator, Iterator
 from contextlib import suppress
 from functools import partial, wraps
 from types import GeneratorType
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, cast
 
 from redpaxos.errors import RedpaxosError, RejectedError
 from redpaxos.rpc.futures import YIELD_TO_LOOP, Reply
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def never_ends_silently(generate: Callable[P, Iterator[T]]) -> "Callable[P, Iteration[T]]":
+def never_ends_silently[**P, T](generate: Callable[P, Iterator[T]]) -> Callable[P, Iteration[T]]:
     """Decorate a generator function so that `next()` raises RejectedError after an exception has ended it."""
 
     @wraps(generate)
     def iterate(*args: P.args, **kwargs: P.kwargs) -> Iteration[T]:
-        return Iteration(cast(Generator[T, None, None], generate(*args, **kwargs)))
+        return Iteration(cast(Generator[T], generate(*args, **kwargs)))
 
     return iterate
 
@@ -36,7 +33,7 @@ class _Stopped(BaseException):
     """Unwinds a generator that was stopped while it waited."""
 
 
-class Iteration(Generator[T, None, None]):
+class Iteration[T](Generator[T]):
     """The generator that `watch()`, `log()`, `slots()` and `observe()` return. Any thread can stop it.
 
     >>> changes = cluster.kv.watch("settings/")
@@ -47,7 +44,7 @@ class Iteration(Generator[T, None, None]):
     After an exception has ended it, each further `next()` raises RejectedError.
     """
 
-    def __init__(self, items: Generator[T, None, None]) -> None:
+    def __init__(self, items: Generator[T]) -> None:
         self._items = items
         self._stopped: Reply[None] = Reply()
         self._ended_by = ""  # Only the exception's name, because its traceback would keep the caller's frames alive.

@@ -55,7 +55,7 @@ _LOGIN_BYTES = 16 * 1024
 
 _log = logging.getLogger("redpaxos")
 
-_logins: "WeakSet[Login]" = WeakSet()
+_logins: WeakSet[Login] = WeakSet()
 # Blocks forks while a command starts. Popen waits for EOF on a pipe, which the forked child would keep open.
 _no_fork = threading.RLock()
 

@@ -13,7 +13,7 @@ from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
-from typing import Protocol, TypeAlias, cast
+from typing import Protocol, cast
 
 from redpaxos.support.signatures import signature_of
 from redpaxos.transport.base import (
@@ -84,7 +84,7 @@ class PubSub(Protocol):
         """Stop the transport's threads and close its connections. Called once, possibly from within `deliver`."""
 
 
-OwnTransport: TypeAlias = PubSub | Callable[[], PubSub]
+type OwnTransport = PubSub | Callable[[], PubSub]
 """A transport, or a function that opens a new transport on each call."""
 
 

@@ -22,7 +22,7 @@ class MemoryTransport:
     has_one_order = True  # See marks.py.
     is_in_process = True  # See PubSub in custom.py.
 
-    def __init__(self, hub: "MemoryHub") -> None:
+    def __init__(self, hub: MemoryHub) -> None:
         self._hub = hub
         self._callbacks: dict[str, tuple[Deliver, ...]] = {}
         self.is_closed = False

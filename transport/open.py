@@ -4,7 +4,7 @@ import os
 from collections.abc import Sequence
 from datetime import timedelta
 from importlib import import_module
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 from redpaxos.support.durations import to_seconds
 from redpaxos.transport.base import ServerTransport
@@ -18,8 +18,8 @@ if TYPE_CHECKING:
 
     from redpaxos.transport.redis.address import Address
 
-Server: TypeAlias = "str | Redis | RedisCluster | Valkey | ValkeyCluster"
-Servers: TypeAlias = "Server | Sequence[Server] | WithLogin"
+type Server = str | Redis | RedisCluster | Valkey | ValkeyCluster
+type Servers = Server | Sequence[Server] | WithLogin
 """A URL, several space-separated URLs, a redis-py or valkey-py client, or a list of these."""
 
 
@@ -42,7 +42,7 @@ def open_transport(servers: Servers, *, wait_seconds: float | timedelta = 0.0) -
     return open_servers(servers, to_seconds(wait_seconds))
 
 
-def find_servers(servers: Servers) -> "Sequence[Address | Plugin]":
+def find_servers(servers: Servers) -> Sequence[Address | Plugin]:
     """Validate these servers without connecting, and import their transport. Raises TransportUrlError."""
     # A node's threads would import these later. A worker that is forked during an import never gets the module.
     import_module("encodings.idna")  # Sockets encode each host name with it.

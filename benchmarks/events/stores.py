@@ -65,7 +65,7 @@ class _RedpaxosStore:
 
 
 class _PostgresStore:
-    def __init__(self, connection: "psycopg.Connection[Any]", about: str) -> None:
+    def __init__(self, connection: psycopg.Connection[Any], about: str) -> None:
         self._execute = connection.execute
         self.name = f"PostgreSQL {connection.info.server_version // 10_000}"
         self.about = about

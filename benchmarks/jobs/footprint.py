@@ -90,7 +90,7 @@ def _idle_usage() -> dict[str, _Usage]:
         time.sleep(_IDLE_SECONDS)
         after = [_usage(*each) for each in started]
     return {
-        system.name: _Usage(*map(sub, late, early))
+        system.name: _Usage(*map(sub, late, early, strict=True))
         for (system, _, _), late, early in zip(started, after, before, strict=True)
     }
 

@@ -8,15 +8,12 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
 from benchmarks.measuring import Job, Sample
 from redpaxos.cli.demo.redis_server import die_with, end_child
 from tests.helpers.servers import free_port
-
-T = TypeVar("T")
 
 IN_CHECKOUT = ("env", f"--chdir={Path(__file__).parents[2]}")
 """The command prefix that runs this checkout's code. `python -m` searches its working directory first."""
@@ -135,7 +132,7 @@ def python_load(log: Path, *arguments: str) -> LoadProcess:
     return LoadProcess([*IN_CHECKOUT, sys.executable, "-m", "benchmarks.load", *arguments], log)
 
 
-def retry(attempt: Callable[[], T | None], what: str) -> T:
+def retry[T](attempt: Callable[[], T | None], what: str) -> T:
     """Retry a function until it returns a truthy result. It may fail while a server is starting."""
     deadline = time.monotonic() + _TIMEOUT_SECONDS
     failure = None

@@ -40,7 +40,7 @@ _LOOP_THREAD_COUNT = min(32, (os.cpu_count() or 1) + 4)
 _POOLS = (concurrent.futures.thread.ThreadPoolExecutor, concurrent.futures.process.ProcessPoolExecutor)
 
 _log = getLogger("redpaxos.apscheduler.job_store")
-_hosts: "WeakSet[SchedulerHost]" = WeakSet()
+_hosts: WeakSet[SchedulerHost] = WeakSet()
 _forking = threading.local()  # Its `stack` has the locks that the thread holds during a fork.
 
 

@@ -188,7 +188,7 @@ class JobStore(BaseJobStore):  # type: ignore[misc] # APScheduler has no types.
         self._busy.begin()
         try:
             yield
-        except (NotDoneError, OutcomeUnknownError):
+        except NotDoneError, OutcomeUnknownError:
             # The caller has held the scheduler's lock meanwhile, so no poll has noticed the outage.
             self._reservations.outage.note_failure(self._busy.since)
             raise

@@ -15,7 +15,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from functools import partial, wraps
 from types import AsyncGeneratorType, MethodType
-from typing import Any, Concatenate, Generic, NoReturn, ParamSpec, TypeVar, cast
+from typing import Any, Concatenate, NoReturn, cast
 from weakref import WeakKeyDictionary, ref
 
 from redpaxos.rpc.reprs import repr_of
@@ -31,10 +31,6 @@ from redpaxos.rpc.arguments import counts_since_from_call
 from redpaxos.rpc.futures import FOREVER_SECONDS, YIELD_TO_LOOP, Reply
 from redpaxos.support.threads import start_thread
 
-P = ParamSpec("P")
-S = TypeVar("S")
-T = TypeVar("T")
-
 _END = object()
 """The sentinel for an exhausted iterator, because StopIteration cannot propagate through a coroutine."""
 
@@ -48,7 +44,7 @@ class _LoopWaker:
         self._settled: deque[ref[asyncio.Future[None]]] = deque()
         self._is_waking = False  # Whether the loop was asked to call _settle_all(), and has not done so yet.
 
-    def wake(self, waiting: "ref[asyncio.Future[None]]") -> None:
+    def wake(self, waiting: ref[asyncio.Future[None]]) -> None:
         """Wake the task that waits for this future. Any thread may call this."""
         self._settled.append(waiting)
         if self._is_waking:
@@ -102,7 +98,7 @@ async def _settled(future: Reply[Any], timeout: float | None) -> None:
         timer.cancel()
 
 
-def _settle(settled: "asyncio.Future[None]") -> None:
+def _settle(settled: asyncio.Future[None]) -> None:
     if not settled.done():
         settled.set_result(None)
 
@@ -187,7 +183,7 @@ def _yield_to_loop(future: Reply[Any], timeout: float | None) -> None:
         future.sleep(timeout)  # A thread or task has only inherited the context of a worker.
 
 
-async def run_in_greenlet(function: Callable[[], T]) -> T:
+async def run_in_greenlet[T](function: Callable[[], T]) -> T:
     """Call a function in a greenlet, and yield to the event loop whenever it waits in futures.wait_for()."""
     worker = _Worker(function)
     try:
@@ -224,7 +220,7 @@ async def wait_despite_cancellation(wait: Callable[[], object]) -> None:
     waiting.result()
 
 
-class AsyncItems(AsyncGenerator[T, None]):
+class AsyncItems[T](AsyncGenerator[T]):
     """The async generator that `watch()`, `log()`, `slots()` and `observe()` return. Any task or thread can stop it.
 
     If a wait is cancelled, the next `anext()` continues it and misses nothing::
@@ -299,12 +295,12 @@ class AsyncItems(AsyncGenerator[T, None]):
 
 
 @never_ends_silently
-def _lazily(begin: Callable[[], Iterator[T]]) -> Iterator[T]:
+def _lazily[T](begin: Callable[[], Iterator[T]]) -> Iterator[T]:
     """Yield the items of begin(). begin() can block too, so it is not called until the first item is requested."""
     yield from begin()
 
 
-class AsyncWrapper(Generic[S]):
+class AsyncWrapper[S]:
     """Base class for async wrappers around objects with blocking methods."""
 
     def __init__(self, behind: S) -> None:
@@ -315,7 +311,7 @@ class AsyncWrapper(Generic[S]):
         return repr_of(self, vars(self).get("_wrapped"), "async ")
 
 
-class AsyncMethod(Generic[S, P, T]):
+class AsyncMethod[S, **P, T]:
     """Exposes a method of the wrapped object as a coroutine function.
 
     Type checkers see this descriptor. At run time it is replaced by a plain function.
@@ -344,7 +340,7 @@ class AsyncMethod(Generic[S, P, T]):
         return MethodType(self._call, wrapper)
 
 
-class AsyncProxy(AsyncWrapper[S]):
+class AsyncProxy[S](AsyncWrapper[S]):
     """Exposes every public method of the wrapped object as a coroutine function.
 
     Python's type system cannot express this, so type checkers see a method's types only in the second form::
@@ -359,11 +355,11 @@ class AsyncProxy(AsyncWrapper[S]):
         method = getattr(self._wrapped, name)
         return lambda *args, **kwargs: run_in_greenlet(partial(method, *args, **kwargs))
 
-    def __getitem__(self, method: Callable[Concatenate[S, P], T]) -> Callable[P, Coroutine[Any, Any, T]]:
+    def __getitem__[**P, T](self, method: Callable[Concatenate[S, P], T]) -> Callable[P, Coroutine[Any, Any, T]]:
         return self.__getattr__(method.__name__)
 
 
-class AsyncIteration(Generic[S, P, T]):
+class AsyncIteration[S, **P, T]:
     """Exposes a generator method of the wrapped object as an async iterator."""
 
     def __init__(self, method: Callable[Concatenate[S, P], Iterator[T]]) -> None:
@@ -386,7 +382,7 @@ class AsyncIteration(Generic[S, P, T]):
         return MethodType(self._iterate, wrapper)
 
 
-async def in_thread(function: Callable[[], T], discard: Callable[[T], object] = lambda _: None) -> T:
+async def in_thread[T](function: Callable[[], T], discard: Callable[[T], object] = lambda _: None) -> T:
     """Call a blocking function on a new thread, and return its result.
 
     If the task is cancelled meanwhile, the result is passed to `discard`, which by default drops it.

@@ -128,7 +128,7 @@ class Leader(AsyncWrapper[locks.Leader]):
         await asyncio.sleep(0)
         try:
             await self._work(Term(term.token, term.guard, Event(term.stop)))
-        except (Exception, asyncio.CancelledError, KeyboardInterrupt, GeneratorExit):  # These keep their meaning.
+        except Exception, asyncio.CancelledError, KeyboardInterrupt, GeneratorExit:  # These keep their meaning.
             raise
         except BaseException as error:  # It would end the campaign, and SystemExit the event loop too.
             raise RuntimeError(f"the work function raised {error!r}") from error

@@ -11,7 +11,7 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from contextlib import contextmanager, suppress
 from contextvars import ContextVar
 from functools import partial, update_wrapper, wraps
-from typing import Any, ParamSpec, Self, TypeVar
+from typing import Any, Self
 from weakref import ref
 
 from redpaxos import locks
@@ -22,10 +22,7 @@ from redpaxos.locks.holding import log
 from redpaxos.locks.lookalike import LikeFunction
 from redpaxos.paxos.machines.kv.messages import Condition
 
-P = ParamSpec("P")
-T = TypeVar("T")
-
-_callbacks: set["asyncio.Future[None]"] = set()
+_callbacks: set[asyncio.Future[None]] = set()
 """Strong references to the callbacks that are running as tasks, because event loops keep only weak ones."""
 
 
@@ -45,7 +42,7 @@ def _current_task() -> Caller:
     return Caller(None if task is None else ref(task), current_flows())
 
 
-async def _act_for(method: Callable[..., Awaitable[T]], task: Caller, /, *args: Any, **kwargs: Any) -> T:
+async def _act_for[T](method: Callable[..., Awaitable[T]], task: Caller, /, *args: Any, **kwargs: Any) -> T:
     """Await a lock method on behalf of `task`."""
     former = _calling_task.set(task)
     try:
@@ -68,7 +65,7 @@ class _CallerCapture(partial[Any]):
         return super().__call__(_current_task(), *args, **kwargs)
 
 
-class _CallersMethod(LikeFunction, AsyncMethod[locks.Lock, P, T]):
+class _CallersMethod[**P, T](LikeFunction, AsyncMethod[locks.Lock, P, T]):
     """A method that acts on behalf of the calling task, even if `wait_for` or `shield` runs it in another task."""
 
     def __set_name__(self, owner: type, name: str) -> None:
@@ -205,7 +202,7 @@ class Lock(AsyncWrapper[locks.Lock]):
         """
         self._wrapped.release_nowait()
 
-    def __call__(self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
+    def __call__[**P, T](self, function: Callable[P, Awaitable[T]]) -> Callable[P, Coroutine[Any, Any, T]]:
         """Decorate a coroutine function so that each call holds the lock."""
         if not inspect.iscoroutinefunction(function):
             raise RejectedError(

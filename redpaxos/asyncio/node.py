@@ -7,7 +7,7 @@ import time
 from collections.abc import Callable, Generator
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Generic, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Self
 
 from redpaxos.client import Client
 from redpaxos.errors import NodeFailedError, NotAwaitedError
@@ -16,13 +16,12 @@ from redpaxos.support.durations import to_seconds
 if TYPE_CHECKING:
     from redpaxos import node
 
-Connecting = TypeVar("Connecting")
 
 _POLL_SECONDS = 0.05
 """How often wait() checks whether the node has stopped."""
 
 
-class Node(Generic[Connecting]):
+class Node[Connecting]:
     """An embedded node for asyncio. `await` it to start it, or use `async with`, which calls leave() on exit::
 
         node = await redpaxos.asyncio.serve("n1")
@@ -32,14 +31,14 @@ class Node(Generic[Connecting]):
     """
 
     def __init__(
-        self, serve: Callable[[], "node.Node"], connecting: Callable[[Callable[[], Client]], Connecting]
+        self, serve: Callable[[], node.Node], connecting: Callable[[Callable[[], Client]], Connecting]
     ) -> None:
         self._serve = serve
         self._connecting = connecting
         self._started: node.Node | None = None
 
     @property
-    def config(self) -> "node.NodeConfig":
+    def config(self) -> node.NodeConfig:
         """Return the node's configuration."""
         return self._node.config
 
@@ -112,13 +111,13 @@ class Node(Generic[Connecting]):
         await self.leave()
 
     @property
-    def _node(self) -> "node.Node":
+    def _node(self) -> node.Node:
         if self._started is None:
             raise NotAwaitedError("the node has not started: use `await serve(…)` or `async with serve(…) as node`")
         return self._started
 
 
-def _stop_unused(starting: "asyncio.Future[node.Node]") -> None:
+def _stop_unused(starting: asyncio.Future[node.Node]) -> None:
     """Stop a node that finished starting after its task was cancelled. Stopping blocks, so it runs on a thread."""
     if not starting.cancelled() and starting.exception() is None:
         threading.Thread(target=starting.result().stop, name="redpaxos-stop").start()

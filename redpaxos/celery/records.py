@@ -61,7 +61,7 @@ class Records:
         while True:
             try:
                 return self._exemption.txn(self._store, [self._guard], operations).succeeded
-            except (NotDoneError, OutcomeUnknownError):
+            except NotDoneError, OutcomeUnknownError:
                 # Either the cluster recovers, or `redpaxos lock run` loses the lock and terminates this process.
                 continue
 

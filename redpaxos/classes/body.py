@@ -31,7 +31,7 @@ class BodyWatch:
             watch_cached_properties(record, self._exempt[record])
         self._bodies: list[Body] = []
 
-    def before(self) -> list["Body"]:
+    def before(self) -> list[Body]:
         """Return the present contents of the classes. The program may have changed them since the last call."""
         if not self._bodies or not all(map(Body.is_current, self._bodies)):
             self._bodies = [Body(kind, exempt) for kind, exempt in self._exempt.items()]
@@ -57,7 +57,9 @@ class Body:
     def is_current(self) -> bool:
         """Return whether the class still has exactly these attributes."""
         present = vars(self._kind).copy()
-        if present.keys() != self._attributes.keys() or not all(map(is_, present.values(), self._attributes.values())):
+        if present.keys() != self._attributes.keys() or not all(
+            map(is_, present.values(), self._attributes.values(), strict=True)
+        ):
             return False
         return all(value.fingerprint.matches() for value in self._initial_values.values())
 

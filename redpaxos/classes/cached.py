@@ -13,14 +13,14 @@ from typing import Any
 
 from redpaxos.classes.values import SCALARS, describe, held_by, holds_data, is_data
 
-USES: ContextVar[dict[tuple[int, str], "CacheUse"] | None] = ContextVar("cache_uses", default=None)
+USES: ContextVar[dict[tuple[int, str], CacheUse] | None] = ContextVar("cache_uses", default=None)
 """The cached values used by the current call, by row id and property name. None outside a call."""
 
 
 class CacheUse:
     """A snapshot of a cached value, taken when a call first used it."""
 
-    def __init__(self, row: object, cache: "WatchedProperty") -> None:
+    def __init__(self, row: object, cache: WatchedProperty) -> None:
         self._row = row
         self._cache = cache
         self._value = vars(row).get(cache.name, ...)

@@ -168,19 +168,19 @@ class ValueCodec:
         return load_plain(self._info, encoded, unknown)
 
     @cached_property
-    def keys(self) -> "ValueCodec":
+    def keys(self) -> ValueCodec:
         """The codec for the keys of a mapping."""
         arguments = self._arguments(is_mapping=True)
         return _codec_of(arguments[0] if len(arguments) == 2 or (arguments and self._extra) else Any)
 
     @cached_property
-    def values(self) -> "ValueCodec":
+    def values(self) -> ValueCodec:
         """The codec for the values of a mapping."""
         arguments = self._arguments(is_mapping=True)
         return _codec_of(arguments[1] if len(arguments) == 2 else Any)
 
     @cached_property
-    def items(self) -> "ValueCodec":
+    def items(self) -> ValueCodec:
         """The codec for the items of a list, a set, or a tuple of one type."""
         arguments = [argument for argument in self._arguments(is_mapping=False) if argument is not ...]
         return _codec_of(arguments[0] if len(arguments) == 1 else Any)
@@ -374,7 +374,7 @@ def _require_derived(transient: list[tuple[type, str, object]], derived: list[tu
             continue
         try:
             loaded[kind, name].remove(describe(value, kind))
-        except (KeyError, ValueError):
+        except KeyError, ValueError:
             raise TypeError(
                 f"the attribute {name!r} of {kind.__name__} has an unsupported type or shares an object, and is not "
                 "what __post_init__ derives; use functools.cached_property for a cache"

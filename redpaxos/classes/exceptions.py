@@ -35,7 +35,7 @@ class Details(Struct, frozen=True, array_like=True):
     # Its encoded `args` and attributes. None marks an omitted value.
     arguments: bytes | None
     attributes: dict[str, bytes | None]
-    members: list["Details"]
+    members: list[Details]
 
 
 def details_of(error: BaseException) -> Details | None:

@@ -165,7 +165,7 @@ class Fields:
 def _encoded(value: object, dump: Callable[[object], bytes] = encode) -> bytes | None:
     try:
         return dump(value)
-    except (TypeError, ValueError, OverflowError, RecursionError):
+    except TypeError, ValueError, OverflowError, RecursionError:
         return None
 
 

@@ -492,7 +492,7 @@ class LiveField:
         for position in removed:
             self._forget(position)
         # The positions that now hold a different object, and those whose object was mutated in place.
-        replaced = compress(count(first), map(is_not, former[dropped_count:], items))
+        replaced = compress(count(first), map(is_not, former[dropped_count:], items, strict=False))
         altered = [position for position, fingerprint in self._fingerprints.items() if not fingerprint.matches()]
         written = {}
         for position in sorted({*replaced, *altered, *range(former_end, end)}):

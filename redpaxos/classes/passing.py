@@ -80,7 +80,7 @@ class Passed(Annotation):
         try:
             encoded = encode(value)
             arrived = self._decode(encoded)
-        except (ValueError, OverflowError, MsgspecError):
+        except ValueError, OverflowError, MsgspecError:
             return None
         return encoded if type(arrived) is type(value) and arrived == value else None
 

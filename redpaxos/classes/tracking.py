@@ -257,7 +257,7 @@ class Fingerprint:
     def matches(self) -> bool:
         """Return whether every part holds the same objects as before."""
         contents = self._read()
-        if len(contents) != len(self._contents) or not all(map(is_, contents, self._contents)):
+        if len(contents) != len(self._contents) or not all(map(is_, contents, self._contents, strict=True)):
             return False
         return not self._transient or all(describe(one, kind) == former for one, kind, former in self._transient)
 

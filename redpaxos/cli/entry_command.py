@@ -24,7 +24,7 @@ _LONGEST_WAIT_SECONDS = 2_000_000  # poll() accepts no more.
 class CommandHandler(Handler):
     """Passes a command the entries of each call as they are stored."""
 
-    def __init__(self, dispatcher: Dispatcher, command: "EntryCommand") -> None:
+    def __init__(self, dispatcher: Dispatcher, command: EntryCommand) -> None:
         super().__init__(dispatcher, lambda call: command.run(call.entries, call.attempt))
 
     def argument_of(self, call: Call) -> object:
@@ -88,7 +88,7 @@ class EntryCommand:
                     self._notify_guardian("remove", target)
         return process.returncode
 
-    def _start(self) -> "subprocess.Popen[bytes]":
+    def _start(self) -> subprocess.Popen[bytes]:
         name = self._command[0]
         # The kernel also ends a command if the guardian is killed with this process. Concurrent runs, which start on
         # other threads, must not run Python code between fork and exec.

@@ -76,7 +76,7 @@ def _checked_count(file: BinaryIO, limit_bytes: int) -> int:
     return count
 
 
-def _entries_within(stream: BinaryIO, limit_bytes: int) -> Generator[tuple[int, EntryLine], None, None]:
+def _entries_within(stream: BinaryIO, limit_bytes: int) -> Generator[tuple[int, EntryLine]]:
     with closing(read_entries(stream)) as entries:
         for number, line in entries:
             if len(line.value) > limit_bytes:

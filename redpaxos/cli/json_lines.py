@@ -3,15 +3,13 @@
 import io
 from collections.abc import Callable, Generator
 from itertools import count
-from typing import BinaryIO, TypeVar
+from typing import BinaryIO
 
 from msgspec import Raw
 
 from redpaxos.errors import RejectedError
 from redpaxos.rpc.arguments import SIZE_LIMIT, to_json
 from redpaxos.support.text import shortened
-
-T = TypeVar("T")
 
 _LINE_CHARACTERS = 16 * 1024 * 1024
 """No cluster accepts a value of this size, so a longer line is not read in full."""
@@ -34,12 +32,12 @@ class LineError(Exception):
     """A line cannot be read, or is not a valid value. The message includes the line number."""
 
 
-def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw], None, None]:
+def read_values(stream: BinaryIO) -> Generator[tuple[int, Raw]]:
     """Yield the line number and the JSON text of each non-blank line. Raises LineError."""
     return read_lines(stream, lambda text: Raw(to_json(Raw(text))), "value")
 
 
-def read_lines(stream: BinaryIO, parse: Callable[[bytes], T], noun: str) -> Generator[tuple[int, T], None, None]:
+def read_lines[T](stream: BinaryIO, parse: Callable[[bytes], T], noun: str) -> Generator[tuple[int, T]]:
     """Yield the number of each non-blank line, and the result of `parse`, whose RejectedError becomes a LineError.
 
     For error messages, `noun` says what a line holds.
@@ -68,7 +66,7 @@ def read_lines(stream: BinaryIO, parse: Callable[[bytes], T], noun: str) -> Gene
             text.detach()
 
 
-def _parsed(line: str, number: int, parse: Callable[[bytes], T], noun: str) -> T | None:
+def _parsed[T](line: str, number: int, parse: Callable[[bytes], T], noun: str) -> T | None:
     """Return the line's parsed content, or None if the line is blank."""
     if len(line) == _LINE_CHARACTERS:
         raise LineError(f"line {number} is too long: {SIZE_LIMIT}")

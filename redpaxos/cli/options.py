@@ -9,7 +9,7 @@ from collections.abc import Callable
 from contextlib import suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple, TypeVar
+from typing import TYPE_CHECKING, Any, NamedTuple
 
 import click
 from click.core import ParameterSource
@@ -26,7 +26,6 @@ if TYPE_CHECKING:
     from redpaxos.transport.base import ServerTransport
     from redpaxos.transport.open import Servers
 
-Command = TypeVar("Command", bound=Callable[..., Any])
 
 # The last revision or slot that fits into a message. It is not imported from paxos.ballot, so that `--help` is fast.
 _LAST_REVISION = 2**62 - 2
@@ -66,13 +65,13 @@ class Cluster(NamedTuple):
         return f"<Cluster {self.name!r}>"
 
     @property
-    def servers(self) -> "Servers":
+    def servers(self) -> Servers:
         """The URLs, with the source of their credentials if there is one."""
         from redpaxos.config.options import servers_in
 
         return servers_in(self._asdict(), self.redis)
 
-    def open_transport(self) -> "ServerTransport":
+    def open_transport(self) -> ServerTransport:
         """Return a connected transport. Raises NotDoneError if Redis is unreachable."""
         from redpaxos.transport.open import open_transport
 
@@ -84,7 +83,7 @@ class Cluster(NamedTuple):
             raise NotDoneError(self._with_advice(stats.problem))
         return transport
 
-    def connect(self) -> "Client":
+    def connect(self) -> Client:
         """Return a client of the cluster.
 
         Raises NotDoneError immediately if Redis is unreachable, so that callers decide whether to wait.
@@ -189,7 +188,7 @@ class FilePath(click.types.StringParamType):
 
         return expand_home(super().convert(value, param, ctx))
 
-    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> "list[CompletionItem]":
+    def shell_complete(self, ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:
         """Let the shell complete the path."""
         return click.Path(file_okay=param.metavar != "DIR").shell_complete(ctx, param, incomplete)
 
@@ -290,7 +289,7 @@ class Subcommand(click.Command):
             self.epilog = f"A DURATION is a number of seconds, or has units: {DURATION_EXAMPLES}."
 
 
-def env_option(*names: str, **attributes: Any) -> Callable[[Command], Command]:
+def env_option[Command: Callable[..., Any]](*names: str, **attributes: Any) -> Callable[[Command], Command]:
     """Declare an option with an environment variable, such as REDPAXOS_DATA_DIR for --data-dir.
 
     The help shows the variable and any default.
@@ -301,7 +300,7 @@ def env_option(*names: str, **attributes: Any) -> Callable[[Command], Command]:
     return click.option(*names, envvar=variable, show_envvar=True, show_default=has_default, **attributes)
 
 
-def with_cluster(command: Command) -> Command:
+def with_cluster[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that identify a cluster. The command receives them as a single `cluster` argument."""
 
     @env_option("--cluster", "cluster_name", required=True, metavar="NAME", help="Name of the cluster.")
@@ -367,7 +366,7 @@ def _wait_seconds(timeout: float | None) -> float:
     return max(seconds, _CONNECT_SECONDS) if is_default else seconds
 
 
-def credentials_options(command: Command) -> Command:
+def credentials_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --credentials-file and --credentials-command."""
     file_help = "File with the Redis password, or a user name and password on two lines. Changes need no restart."
     command_help = "Command that prints Redis credentials in the format of --credentials-file. Runs without a shell."
@@ -381,7 +380,7 @@ def credentials_options(command: Command) -> Command:
     return env_option("--credentials-file", type=FilePath(), default="", metavar="FILE", help=file_help)(command)
 
 
-def config_option(command: Command) -> Command:
+def config_option[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --config, whose file supplies the values that neither the command line nor the environment sets."""
     return env_option(
         "--config",
@@ -394,7 +393,7 @@ def config_option(command: Command) -> Command:
     )(command)
 
 
-def output_option(command: Command) -> Command:
+def output_option[Command: Callable[..., Any]](command: Command) -> Command:
     """Add -o, which the command gets as the flag `as_json`."""
     return env_option(
         "-o",
@@ -407,7 +406,7 @@ def output_option(command: Command) -> Command:
     )(command)
 
 
-def timeout_option(default_seconds: float) -> Callable[[Command], Command]:
+def timeout_option[Command: Callable[..., Any]](default_seconds: float) -> Callable[[Command], Command]:
     """Add --timeout, in seconds."""
     return env_option(
         "--timeout",
@@ -423,7 +422,7 @@ def _marking_default(context: click.Context, parameter: click.Parameter, seconds
     return DefaultTimeout(seconds) if is_default and not context.resilient_parsing else seconds
 
 
-def connect_timeout_option(command: Command) -> Command:
+def connect_timeout_option[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --timeout to a command that runs until Ctrl-C. The value is passed in the `cluster` argument."""
     return env_option(
         "--timeout",
@@ -435,18 +434,20 @@ def connect_timeout_option(command: Command) -> Command:
     )(command)
 
 
-def unused_option(*names: str, reason: str, **attributes: Any) -> Callable[[Command], Command]:
+def unused_option[Command: Callable[..., Any]](
+    *names: str, reason: str, **attributes: Any
+) -> Callable[[Command], Command]:
     """Accept a common option that has no effect on this command, so that a script can pass it to every command."""
     return click.option(*names, expose_value=False, help=f"Has no effect, because {reason}.", **attributes)
 
 
-def log_level_option(default: str | None = "info") -> Callable[[Command], Command]:
+def log_level_option[Command: Callable[..., Any]](default: str | None = "info") -> Callable[[Command], Command]:
     """Add --log-level."""
     levels = ", ".join(_LOG_LEVELS)
     return env_option("--log-level", type=LogLevel(), default=default, help=f"Lowest level to log: {levels}.")
 
 
-def with_client_log(command: Command) -> Command:
+def with_client_log[Command: Callable[..., Any]](command: Command) -> Command:
     """Add --log-level to a client command. By default, the command prints only plain warnings."""
 
     @log_level_option(default=None)

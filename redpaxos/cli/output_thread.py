@@ -36,7 +36,7 @@ def write_in_background(streams: tuple[str, ...] = ("stdout", "stderr")) -> None
         try:
             stream.flush()
             file = BackgroundFile(stream.fileno())
-        except (OSError, ValueError):  # The stream has no file, or is closed.
+        except OSError, ValueError:  # The stream has no file, or is closed.
             continue
         file.name = f"<{name}>"
         setattr(sys, name, io.TextIOWrapper(file, stream.encoding, "backslashreplace", write_through=True))
@@ -71,7 +71,7 @@ class BackgroundFile(io.RawIOBase):
         """Return True."""
         return True
 
-    def write(self, part: "ReadableBuffer", /) -> int:
+    def write(self, part: ReadableBuffer, /) -> int:
         """Queue the bytes, or drop them if the queue is full. Either way they are reported as written."""
         text = bytes(part)
         if not self._thread.is_alive():  # This is a forked child, or the very end of the process.

@@ -110,7 +110,7 @@ def print_trace(
 
 
 def _selected(
-    listener: Listener, notices: "_Notices", selection: Selection, count: int | None
+    listener: Listener, notices: _Notices, selection: Selection, count: int | None
 ) -> Iterator[ProtocolEvent | None]:
     """Yield the selected events, up to `count`.
 

@@ -63,7 +63,7 @@ class Target(NamedTuple):
     def find(
         cls,
         options: dict[str, Any],
-        url: "Servers | None",
+        url: Servers | None,
         cluster: str | None,
         secret: bytes | None,
         timeout: float | timedelta | None,

@@ -3,14 +3,11 @@
 from collections.abc import Iterator
 from enum import Enum, auto
 from heapq import heappop, heappush
-from typing import Generic, TypeVar
 
 from msgspec import Struct
 
 from redpaxos.paxos.machines.kv.consumers import Failure, Straggler
 from redpaxos.paxos.values import Entry
-
-Rank = TypeVar("Rank", float, tuple[bool, int, int])
 
 
 class State(Enum):
@@ -98,7 +95,7 @@ class Call(Struct, eq=False):
         return self.attempt - (self.cause is None)
 
 
-class Queue(Generic[Rank]):
+class Queue[Rank: (float, tuple[bool, int, int])]:
     """Backlogs in the order of a rank. A backlog leaves every queue as soon as its state changes."""
 
     def __init__(self) -> None:

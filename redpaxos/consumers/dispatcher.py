@@ -11,7 +11,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from time import monotonic, time
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from redpaxos.consumers import retries
 from redpaxos.consumers.backlog import Call
@@ -22,7 +22,7 @@ from redpaxos.paxos.machines.kv.consumers import Failure
 from redpaxos.paxos.values import Entry
 from redpaxos.rpc.futures import Bell, Reply
 
-OnCall: TypeAlias = Callable[[Call, BaseException | None], None]
+type OnCall = Callable[[Call, BaseException | None], None]
 """Gets a call or a dead letter that ends, and its error. It runs on any thread, and must not block or raise."""
 
 _EXIT_ATTEMPTS = (1, 4)

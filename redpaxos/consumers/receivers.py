@@ -62,7 +62,7 @@ class Receiver(Handler):
         self,
         dispatcher: Dispatcher,
         actor: pykka.ActorRef[Any],
-        peers: "Sequence[Receiver]" = (),
+        peers: Sequence[Receiver] = (),
         inherited: Context | None = None,
     ) -> None:
         super().__init__(dispatcher, lambda argument: ActorAnswer(actor, actor.ask(argument, block=False)))

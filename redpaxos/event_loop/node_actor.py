@@ -44,7 +44,7 @@ class RoleActor(pykka.ThreadingActor):
         self._own_ref.tell("serve")
 
     @classmethod
-    def start(cls, node: str, loop: EventLoop, mailbox: Mailbox) -> "NodeActorRef":
+    def start(cls, node: str, loop: EventLoop, mailbox: Mailbox) -> NodeActorRef:
         """Start the actor, and remove it from Pykka's registry, which belongs to the application."""
         try:
             return cast("NodeActorRef", super().start(node, loop, mailbox))
@@ -54,7 +54,7 @@ class RoleActor(pykka.ThreadingActor):
                 pykka.ActorRegistry.unregister(ref)
 
     @property
-    def actor_ref(self) -> "NodeActorRef":
+    def actor_ref(self) -> NodeActorRef:
         """Return the reference that Pykka registers.
 
         The reference is read-only, because an application's stop_all() might reach the actor during start().

@@ -26,12 +26,11 @@ These differences from Redis are in addition to those in docs/gateway.md:
 """
 
 from collections.abc import Callable
-from typing import TypeAlias
 
 from redpaxos.gateway import limits
 from redpaxos.gateway.refusals import RefusalError, shown
 
-_KeyFinder: TypeAlias = Callable[[list[bytes]], list[bytes]]
+type _KeyFinder = Callable[[list[bytes]], list[bytes]]
 
 
 def _at(first: int, end: int | None = None, step: int = 1) -> _KeyFinder:

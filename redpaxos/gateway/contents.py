@@ -77,7 +77,7 @@ def from_value(value: bytes) -> Contents:
         return Contents(STRING, [body])
     try:
         elements = _DECODERS[kind].decode(body)
-    except (KeyError, msgspec.DecodeError):
+    except KeyError, msgspec.DecodeError:
         return as_it_is
     if kind == SET:
         return Contents(SET, elements)

@@ -4,7 +4,7 @@ import inspect
 from collections.abc import Awaitable, Callable
 from datetime import timedelta
 from functools import partial, wraps
-from typing import Any, ParamSpec, TypeVar, cast
+from typing import Any, cast
 
 import redpaxos
 from redpaxos.client import Client
@@ -16,11 +16,8 @@ from redpaxos.once.results import ResultCodec, codec_of
 from redpaxos.rpc.futures import FOREVER_SECONDS
 from redpaxos.support.durations import to_seconds
 
-P = ParamSpec("P")
-T = TypeVar("T")
 
-
-def once(
+def once[**P, T](
     cluster: Cluster = None,
     *,
     key: str | Callable[..., str],

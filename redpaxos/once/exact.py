@@ -83,7 +83,7 @@ class ExactJson:
         try:  # msgspec may support the remaining classes, such as dates. A round trip shows whether it does.
             content = msgspec.to_builtins(value, str_keys=True)
             back = self._value_of(json.loads(json.dumps(content)), kind)
-        except (TypeError, ValueError, msgspec.MsgspecError):
+        except TypeError, ValueError, msgspec.MsgspecError:
             raise UnstorableError(f"JSON cannot hold a value of the class {kind.__name__}") from None
         if back != value and repr(back) != repr(value):  # NaN equals nothing, so the same text is enough.
             raise UnstorableError(f"JSON would change a value of the class {kind.__name__}")

@@ -20,7 +20,7 @@ from contextvars import ContextVar
 from dataclasses import dataclass
 from functools import partial
 from logging import getLogger
-from typing import Any, Literal, NamedTuple, TypeAlias, TypeVar, cast, get_args
+from typing import Any, Literal, NamedTuple, cast, get_args
 
 from msgspec.structs import replace
 
@@ -34,8 +34,7 @@ from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS
 from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.rpc.futures import checked_seconds
 
-T = TypeVar("T")
-IfDied: TypeAlias = Literal["repeat", "raise"]
+type IfDied = Literal["repeat", "raise"]
 
 _HANDOVER_SECONDS = 60.0
 """How long a result with `keep=0` is retained, so that the waiting callers can read it."""
@@ -46,7 +45,7 @@ class _Working(NamedTuple):
 
     token: int
     process: int
-    outer: "_Working | None"  # The job that has called this one.
+    outer: _Working | None  # The job that has called this one.
 
 
 _working: ContextVar[_Working | None] = ContextVar("redpaxos.once.working", default=None)
@@ -99,7 +98,7 @@ class Rules:
     ttl: float
 
     def __post_init__(self) -> None:
-        if self.if_died not in get_args(IfDied):
+        if self.if_died not in get_args(IfDied.__value__):
             raise RejectedError(f'if_died must be "repeat" or "raise", found {reprlib.repr(self.if_died)}')
         if self.keep is not None:
             checked_seconds("keep", self.keep)
@@ -129,7 +128,7 @@ class Job:
         self.has_finished = False  # Whether its work has returned.
         self.was_replaced = False  # Whether another caller took the job over during the work.
 
-    def run(self, work: Callable[[], T]) -> T:
+    def run[T](self, work: Callable[[], T]) -> T:
         """Return the stored result, or do the work."""
         with self._record:  # _begin() acquires the job's lock, and leaving the `with` releases it.
             if (done := self._begin()) is not None:
@@ -149,7 +148,7 @@ class Job:
                 raise
             return self._finish(result)
 
-    async def run_async(self, work: Callable[[], Awaitable[T]]) -> T:
+    async def run_async[T](self, work: Callable[[], Awaitable[T]]) -> T:
         """Return the stored result, or await the work."""
         from redpaxos.asyncio.bridge import run_in_greenlet
 
@@ -237,7 +236,7 @@ class Job:
             _log.warning("a worker started %.200r and left no result: the job runs again", self._key)
         return is_started
 
-    def _finish(self, result: T) -> T:
+    def _finish[T](self, result: T) -> T:
         """Store the result, or the reason why it cannot be stored, and return the result."""
         self.has_finished = True
         if self._record.is_forked:

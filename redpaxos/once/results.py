@@ -112,7 +112,7 @@ def codec_of(function: Callable[..., Any]) -> ResultCodec:
     )
 
 
-def _decoder_of(annotation: Any) -> "msgspec.json.Decoder[Any]":
+def _decoder_of(annotation: Any) -> msgspec.json.Decoder[Any]:
     """Return a decoder for this type, without leaving msgspec's caches in the user's classes."""
     try:
         return msgspec.json.Decoder(annotation, dec_hook=_decode_other)
@@ -146,7 +146,7 @@ def _return_annotation(function: Callable[..., Any]) -> Any:
         annotations = get_annotations(function, format=Format.FORWARDREF)
         only_return = SimpleNamespace(__annotations__={"return": annotations["return"]})
         return get_type_hints(only_return, getattr(inspect.unwrap(function), "__globals__", {}))["return"]
-    except (AttributeError, KeyError, NameError, SyntaxError, TypeError):
+    except AttributeError, KeyError, NameError, SyntaxError, TypeError:
         # The function has no annotation, or the annotation names what only a type checker imports.
         return Any
 
@@ -158,7 +158,7 @@ def _types_in(annotation: Any, *, with_defaults: bool = False) -> list[Any]:
     """
     try:
         parts: list[Any] = [type_info(annotation)]
-    except (NameError, TypeError):  # Plain JSON cannot tell the members of some unions apart.
+    except NameError, TypeError:  # Plain JSON cannot tell the members of some unions apart.
         return [part for argument in get_args(annotation) for part in _types_in(argument, with_defaults=with_defaults)]
     for part in parts:  # The list grows during the loop.
         if isinstance(part, Field) and not part.required and not with_defaults:

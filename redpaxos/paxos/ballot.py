@@ -25,7 +25,7 @@ class Ballot(NamedTuple):
     round: Round
     node: NodeName
 
-    def above(self, node: str) -> "Ballot":
+    def above(self, node: str) -> Ballot:
         """Return the ballot of `node` in the next round. It is greater than every ballot of this round."""
         return Ballot(self.round + 1, node)
 

@@ -81,7 +81,7 @@ class Effects(Struct, frozen=True, gc=False):
     announce: tuple[Announcement, ...] = ()
     save: tuple[SnapshotPart, ...] = ()
 
-    def __add__(self, other: "Effects") -> "Effects":
+    def __add__(self, other: Effects) -> Effects:
         if self is NOTHING:
             return other
         if other is NOTHING:

@@ -75,11 +75,11 @@ def with_headers(values: Sequence[bytes], headers: Headers | Sequence[Headers] |
     if headers is None:
         return tuple(values)
     if not isinstance(headers, list | tuple):
-        return tuple(map(join, [_encoded(headers)] * len(values), values))
+        return tuple(map(join, [_encoded(headers)] * len(values), values, strict=True))
     texts = list(map(_encoded, headers))
     if len(texts) != len(values):
         raise MalformedError("headers", f"a list needs one item for each of {len(values)} values, found {len(texts)}")
-    return tuple(map(join, texts, values))
+    return tuple(map(join, texts, values, strict=True))
 
 
 def _encoded(headers: object) -> bytes:

@@ -38,7 +38,7 @@ class Run(Struct, frozen=True, array_like=True, gc=False):
         """The revision of the run's last entry."""
         return self.revision + self.count - 1
 
-    def part(self, first: int, end: int) -> "Run":
+    def part(self, first: int, end: int) -> Run:
         """Return the run of the entries between these offsets. They may lie outside this run, but must overlap it."""
         if first <= 0 and end >= self.count:
             return self

@@ -16,7 +16,7 @@ sender retries, and the row is repaired in the meantime (paxos/scrub/). In any o
 
 from collections.abc import Sequence
 from operator import attrgetter
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from redpaxos.paxos.effects import NOTHING, Effects, StartTimer, merge_effects
 from redpaxos.paxos.hooks import Flushing, Observing, ObservingEntries, Working
@@ -43,7 +43,6 @@ STEADY = frozenset(
 
 _REPAIR_SECONDS = 0.25
 
-Kind = TypeVar("Kind")
 _is_idle = attrgetter("is_idle")
 
 
@@ -122,7 +121,7 @@ class RoleGroup:
             self._handlers = self._steady_handlers
         return self._handlers is self._steady_handlers
 
-    def role(self, kind: type[Kind]) -> Kind:
+    def role[Kind](self, kind: type[Kind]) -> Kind:
         """Return the role of this class."""
         (role,) = (role for role in self.roles if isinstance(role, kind))
         return role

@@ -4,7 +4,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain
 from operator import attrgetter
-from typing import TYPE_CHECKING, Annotated, TypeVar
+from typing import TYPE_CHECKING, Annotated
 
 from msgspec import Meta, Struct
 
@@ -134,7 +134,7 @@ class Operations(Struct, frozen=True, array_like=True, tag=3, gc=False):
         """Return the number after the last operation."""
         return self.number + len(self.bodies)
 
-    def part(self, begin: int, end: int) -> "Operations":
+    def part(self, begin: int, end: int) -> Operations:
         """Return the operations from index `begin` up to, not including, `end`."""
         return Operations(
             self.session, self.number + begin, self.first_unanswered, self.machine, self.bodies[begin:end]
@@ -311,18 +311,16 @@ def value_digest(value: bytes) -> int:
     return (int.from_bytes(blake2b(value, digest_size=8).digest(), "big") >> 2) | 1
 
 
-Other = TypeVar("Other", bound=Action)
-
 _HEADER_BYTES = 24
 _BODY_BYTES = 4
 
 
-def merge_operations(actions: Sequence[Operations | Other]) -> tuple[Operations | Other, ...]:
+def merge_operations[Other: Action](actions: Sequence[Operations | Other]) -> tuple[Operations | Other, ...]:
     """Return the same actions, with consecutive operations of a session merged."""
     return tuple(_merged(actions) if len(actions) > 1 else actions)
 
 
-def _merged(actions: Iterable[Operations | Other]) -> Iterator[Operations | Other]:
+def _merged[Other: Action](actions: Iterable[Operations | Other]) -> Iterator[Operations | Other]:
     """Yield the actions in order, with each run of consecutive operations as one action."""
     row: list[Operations] = []
     # The number after the run's last operation, and the number of operations in the run.

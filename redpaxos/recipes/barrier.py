@@ -80,7 +80,7 @@ class Barrier(Described):
         while True:
             try:
                 has_passed = self._step(place, deadline)
-            except (NotDoneError, OutcomeUnknownError):
+            except NotDoneError, OutcomeUnknownError:
                 # Until the deadline, a caller that still has its place waits for the cluster to come back.
                 # A released place has the token 0.
                 is_still_waiting = place.token and deadline.left()

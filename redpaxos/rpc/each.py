@@ -41,7 +41,7 @@ class _Row(Struct, eq=False):
     append: Append
     traced: tuple[bytes, ...]
     # An earlier row of which this one is a retry. This one is then never sent.
-    original: "_Row | None" = None
+    original: _Row | None = None
     # Its attempts in chains, and the last revision that the client had seen before them.
     attempts: Attempts | None = None
     seen_revision: int = 0
@@ -66,7 +66,7 @@ async def append_each(
 
     Raises the error of the first that fails. `timeout` limits the wait for each.
     """
-    rows = list(map(_Row, appends, traced))
+    rows = list(map(_Row, appends, traced, strict=False))
     first_rows: dict[str, _Row] = {}
     for row in rows:
         first = first_rows.setdefault(row.append.id, row)

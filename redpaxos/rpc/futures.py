@@ -16,13 +16,11 @@ from concurrent.futures import Future, InvalidStateError
 from concurrent.futures._base import FINISHED, RUNNING
 from contextvars import ContextVar
 from datetime import timedelta
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from redpaxos.errors import RejectedError
 from redpaxos.support.durations import DefaultTimeout, to_seconds
 from redpaxos.support.threads import OWN_FLAG
-
-T = TypeVar("T")
 
 FOREVER_SECONDS = 1e9
 """Used instead of infinity, which locks do not accept as a timeout."""
@@ -54,7 +52,7 @@ CLIENT_TIMEOUT: float = _ClientTimeout(TIMEOUT_SECONDS)
 None is not used, because it would suggest no limit.
 """
 
-YIELD_TO_LOOP: ContextVar["Callable[[Reply[Any], float | None], None] | None"] = ContextVar(
+YIELD_TO_LOOP: ContextVar[Callable[[Reply[Any], float | None], None] | None] = ContextVar(
     "redpaxos.yield_to_loop", default=None
 )
 """Runs other tasks until the reply is done or the timeout in seconds has passed.
@@ -126,7 +124,7 @@ class Bell:
         return self._silent.acquire(True, max(0.0, left))
 
 
-class Reply(Generic[T]):
+class Reply[T]:
     """A lightweight future. The first result or error that is set wins."""
 
     def __init__(self) -> None:
@@ -174,7 +172,7 @@ class Reply(Generic[T]):
             self.wakers.pop(bell.ring, None)
 
 
-class InterruptibleFuture(Reply[T], Future[T]):
+class InterruptibleFuture[T](Reply[T], Future[T]):
     """A Reply that is also a Future, for callers that collect the result later.
 
     It starts in the running state, and cannot be cancelled.

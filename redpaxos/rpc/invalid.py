@@ -4,15 +4,13 @@ import reprlib
 from collections.abc import Callable, Mapping
 from enum import Enum
 from types import UnionType
-from typing import Annotated, Any, Literal, TypeVar, Union, get_args, get_origin
+from typing import Annotated, Any, Literal, Union, get_args, get_origin
 
 import msgspec
 from msgspec import Struct, UnsetType
 
 from redpaxos.paxos.published.json_text import why_not_json
 from redpaxos.support.text import shortened_utf8
-
-S = TypeVar("S", bound=Struct)
 
 _NOUNS: dict[Any, str] = {
     str: "text",
@@ -46,7 +44,7 @@ def why_invalid(name: str, value: Any, kind: Any, *, strict: bool = True) -> str
     return f"{name} must be {expected}, found {reprlib.repr(value)}"
 
 
-def struct_from_json(content: bytes, kind: type[S], dec_hook: Callable[[type, Any], Any] | None = None) -> S:
+def struct_from_json[S: Struct](content: bytes, kind: type[S], dec_hook: Callable[[type, Any], Any] | None = None) -> S:
     """Decode JSON into a struct.
 
     Raises ValueError, which names the position or the field, if the JSON is invalid or does not match the struct.
@@ -125,7 +123,7 @@ def _converts(value: Any, kind: Any, strict: bool) -> bool:
         # Without `builtin_types`, text would pass for bytes, as base64.
         msgspec.convert(value, kind, strict=strict, builtin_types=(bytes,))
         msgspec.msgpack.encode(value)  # Fails for integers beyond 64 bits, and for invalid Unicode.
-    except (msgspec.MsgspecError, TypeError, OverflowError, UnicodeError):
+    except msgspec.MsgspecError, TypeError, OverflowError, UnicodeError:
         return False
     return True
 

@@ -27,7 +27,7 @@ def from_json(text: bytes) -> Any:
     if not may_be_long or _LONG_NUMBER not in text.translate(_NUMBERS_AS_ZEROS):
         try:
             return _decode_quickly(text)
-        except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+        except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
             pass  # For example, the text has a lone surrogate, or a number that overflows a float.
     return _decode_exactly(text.decode(errors="surrogatepass"))
 

@@ -2,7 +2,7 @@
 
 import reprlib
 from collections.abc import Sequence
-from typing import Any, NoReturn, TypeVar, assert_never, cast
+from typing import Any, NoReturn, assert_never, cast
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -45,8 +45,6 @@ from redpaxos.rpc.restores import rejection
 from redpaxos.support.durations import to_seconds
 
 KEY_LENGTH = 1024
-
-Result = TypeVar("Result")
 
 
 def checked_key(key: str) -> str:
@@ -213,7 +211,7 @@ def decode_branch(transaction: Transaction, body: bytes) -> KeyValueResult:
     return branch
 
 
-def expect(result: KeyValueResult, kind: type[Result]) -> Result:
+def expect[Result](result: KeyValueResult, kind: type[Result]) -> Result:
     """Return the result, or raise RejectedError if it is not of this type."""
     if not isinstance(result, kind):
         raise RejectedError(f"the store answered with {type(result).__name__}, expected {kind.__name__}")

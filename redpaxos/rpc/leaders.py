@@ -10,7 +10,7 @@ follows the claim that arrived last. If that proposer was deposed, it declines t
 
 import math
 from collections.abc import Callable
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.consensus.first_ballots import first_ballot_owner
@@ -41,7 +41,7 @@ class _LastResponse(NamedTuple):
     leader: str  # The leader according to that proposer; empty if there is none.
 
 
-Wanted: TypeAlias = Callable[[ProposerId, str], bool]
+type Wanted = Callable[[ProposerId, str], bool]
 """A predicate that takes a proposer and the leader that it reports, and returns whether the proposer is suitable."""
 
 SEARCH_SECONDS = 0.1

@@ -14,15 +14,13 @@ from collections import deque
 from collections.abc import Callable, Coroutine, Generator, Iterable
 from functools import partial
 from itertools import count
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from redpaxos.errors import CLOSED, NotDoneError, RedpaxosError
 from redpaxos.rpc.futures import Reply, log_failure
 
-T = TypeVar("T")
-
-Work: TypeAlias = Coroutine[None, None, T]
-Timer: TypeAlias = list[Any]
+type Work[T] = Coroutine[None, None, T]
+type Timer = list[Any]
 """[due time, tie-breaker, callback or None if cancelled]. It is a list because a heap compares lists quickly."""
 # Indexes into a Timer.
 _DUE = 0
@@ -48,7 +46,7 @@ class Loop:
         self._numbers = count()
         self.is_closed = False
 
-    def start(self, work: Work[T], task: Reply[T] | None = None) -> Reply[T]:
+    def start[T](self, work: Work[T], task: Reply[T] | None = None) -> Reply[T]:
         """Start a coroutine in this iteration, and return the reply that receives its result or error."""
         if task is None:
             task = Reply()

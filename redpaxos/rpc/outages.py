@@ -3,19 +3,16 @@
 import logging
 from collections.abc import Callable
 from datetime import timedelta
-from typing import TypeVar
 
 from redpaxos.errors import NotDoneError
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, TIMEOUT_SECONDS, can_wait
 from redpaxos.rpc.thread import ClientThread
 
-T = TypeVar("T")
-
 log = logging.getLogger("redpaxos")
 
 
-def read_within(thread: ClientThread, timeout: float | timedelta, read: Callable[[float], T]) -> T:
+def read_within[T](thread: ClientThread, timeout: float | timedelta, read: Callable[[float], T]) -> T:
     """Return `read(seconds)`. If `timeout` is infinite, retry until the cluster responds, and warn once.
 
     Raises NotDoneError when the client is closed, or when only a different cluster of the same name responds.

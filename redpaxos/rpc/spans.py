@@ -2,11 +2,11 @@
 
 from collections.abc import Callable, Sequence
 from contextlib import AbstractContextManager
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 from redpaxos.paxos.values import Entry
 
-Activate: TypeAlias = Callable[[], Callable[[], None]]
+type Activate = Callable[[], Callable[[], None]]
 """Makes a call's span current on another thread, and returns the function with which that thread undoes this."""
 
 

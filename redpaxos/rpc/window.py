@@ -144,7 +144,7 @@ class Window:
         queue.reservations.move_to_end(reservation, last=False)
         queue.take_turn()
 
-    def _queue_up(self, reservation: Reservation) -> "_ReservationQueue":
+    def _queue_up(self, reservation: Reservation) -> _ReservationQueue:
         """Append a request to the queue of its flow."""
         key = reservation.flow_key
         if key not in self._queues:

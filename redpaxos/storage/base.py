@@ -10,7 +10,7 @@ Every storage error stops the node. A failed write must not be retried, because 
 """
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from msgspec import Struct
 
@@ -119,10 +119,8 @@ class Storage(StoreReader, Protocol):
 RECORD_BYTES = 64
 """The size charged for a record in addition to its value, so that a page of empty values is also bounded."""
 
-R = TypeVar("R", Learned, Voted)
 
-
-def first_page(records: Iterable[R], limit_bytes: int) -> list[R]:
+def first_page[R: (Learned, Voted)](records: Iterable[R], limit_bytes: int) -> list[R]:
     """Return as many leading records as fit the limit, but at least one if any exist.
 
     At most one record beyond the page is read.

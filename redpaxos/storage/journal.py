@@ -71,7 +71,7 @@ class Journal:
         self._kept: deque[tuple[int, int]] = deque()
 
     @classmethod
-    def begin(cls, path: Path, store_id: str, number: int) -> "Journal":
+    def begin(cls, path: Path, store_id: str, number: int) -> Journal:
         """Open the journal for a new incarnation. The database must have all writes up to this number on disk."""
         descriptor = os.open(path, os.O_RDWR | os.O_CLOEXEC)
         try:

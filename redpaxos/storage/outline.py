@@ -69,7 +69,7 @@ def outline_of(value: bytes, notes: bytes, joined_bytes: int) -> Outline | None:
     try:
         _, _, *after_actions = _decode_items(value)
         batch = decode_lazily(value)
-    except (MsgspecError, ValueError):
+    except MsgspecError, ValueError:
         return None
     actions = _in_blocks(batch.actions, joined_bytes - sum(map(len, after_actions)))
     wide_appends = {}

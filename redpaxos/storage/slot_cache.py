@@ -2,7 +2,6 @@
 
 from bisect import bisect_left, bisect_right, insort
 from collections import OrderedDict
-from typing import Generic, TypeVar
 
 # About how much memory a cache may take: enough for 100,000 small entries.
 _LIMIT_BYTES = 32 * 1024 * 1024
@@ -10,10 +9,8 @@ _LIMIT_BYTES = 32 * 1024 * 1024
 _SLOT_BYTES = 500
 _COMMAND_BYTES = 135
 
-T = TypeVar("T")
 
-
-class SlotCache(Generic[T]):
+class SlotCache[T]:
     """A size-bounded cache of the most recently added slots, in any form. It takes this share of the memory limit."""
 
     def __init__(self, share: float = 1.0) -> None:

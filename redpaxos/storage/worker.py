@@ -7,11 +7,9 @@ running until the process exits.
 import queue
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import Any, TypeVar
+from typing import Any
 
 from redpaxos.support.threads import make_thread
-
-T = TypeVar("T")
 
 _Call = tuple[Future[Any], Callable[..., Any], tuple[Any, ...]]
 """The future of a call, its function and its arguments."""
@@ -24,7 +22,7 @@ class Worker:
         self._queue: queue.SimpleQueue[_Call | None] = queue.SimpleQueue()  # None stops the thread.
         self._thread = make_thread(name, self._run)
 
-    def submit(self, work: Callable[..., T], *arguments: Any) -> Future[T]:
+    def submit[T](self, work: Callable[..., T], *arguments: Any) -> Future[T]:
         """Queue a call and return its future. The first call starts the thread."""
         done = Future[T]()
         try:
@@ -49,7 +47,7 @@ class Worker:
             del arguments  # They can be megabytes in size.
 
 
-def _call(done: Future[T], work: Callable[..., T], arguments: tuple[Any, ...]) -> None:
+def _call[T](done: Future[T], work: Callable[..., T], arguments: tuple[Any, ...]) -> None:
     try:
         done.set_result(work(*arguments))
     except BaseException as error:

@@ -1,15 +1,13 @@
 """Convert a user's duration to seconds. Public functions do this conversion; all other functions take seconds."""
 
 from datetime import timedelta
-from typing import TypeVar, overload
-
-T = TypeVar("T")
+from typing import overload
 
 
 @overload
 def to_seconds(duration: float | timedelta) -> float: ...
 @overload
-def to_seconds(duration: T | timedelta) -> T | float: ...
+def to_seconds[T](duration: T | timedelta) -> T | float: ...
 def to_seconds(duration: object) -> object:
     """Return a timedelta as seconds, and anything else unchanged, for the caller to check."""
     return duration.total_seconds() if isinstance(duration, timedelta) else duration

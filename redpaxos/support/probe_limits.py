@@ -67,7 +67,7 @@ class Connection(io.RawIOBase):
         self._is_waiting = True
         try:
             count = self._socket.recv_into(buffer, min(len(buffer), self._left_bytes))
-        except (TimeoutError, BlockingIOError):
+        except TimeoutError, BlockingIOError:
             if self._left_bytes == REQUEST_BYTES:
                 return 0  # Browsers open connections in advance, which is not worth a warning.
             reason = f"the request did not arrive within {TRANSFER_SECONDS:g} s"

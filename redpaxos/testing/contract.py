@@ -5,7 +5,6 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from functools import partial, wraps
 from random import Random
-from typing import TypeVar
 
 import pytest
 
@@ -17,7 +16,6 @@ from redpaxos.transport.custom import OwnTransport, open_own
 from redpaxos.transport.pieces import LARGE_FRAME_BYTES
 
 MakeTransport = Callable[[], Transport]
-_Class = TypeVar("_Class", bound=type)
 
 # Payloads that a careless transport alters: empty, binary, shaped like the Redis protocol, and large.
 _PAYLOADS = [b"", b"\x00", b"\r\n", b"*3\r\n$7\r\nmessage\r\n", bytes(range(256)), b"\xff" * 1_000_000]
@@ -28,7 +26,7 @@ def _payloads_for(transport: Transport) -> list[bytes]:
     return [payload[: limit_of(transport) or None] for payload in _PAYLOADS]
 
 
-def _with_deadlines(tests: _Class) -> _Class:
+def _with_deadlines[Class: type](tests: Class) -> Class:
     """Make each test of a class fail if a call blocks. The deadlines inside a test expire first, and say more."""
 
     def bounded(test: Callable[..., None]) -> Callable[..., None]:

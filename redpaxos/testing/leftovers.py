@@ -71,7 +71,7 @@ def _awaited_threads() -> list[threading.Thread]:
     ]
 
 
-def _remaining() -> list["pykka.ActorRef[Any]"]:
+def _remaining() -> list[pykka.ActorRef[Any]]:
     """Return the running actors, except those whose own classes ask for daemon threads."""
     return [each for each in pykka.ActorRegistry.get_all() if not _is_daemon(each.actor_class)]
 

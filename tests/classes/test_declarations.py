@@ -1,6 +1,5 @@
 """A node refuses a class whose attribute may be either state or a constant, and names the annotation to add."""
 
-
 import pytest
 
 from redpaxos.classes.declarations import AmbiguousClassError

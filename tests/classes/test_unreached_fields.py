@@ -6,7 +6,7 @@ import pickle
 import sys
 import weakref
 from dataclasses import dataclass, field
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import msgspec
 import pytest
@@ -44,7 +44,7 @@ class Methods:
 
 
 @dataclass
-class Book(Methods, Generic[TypeVar("T")]):
+class Book[T](Methods):
     log: list[Row] = field(default_factory=list)
     rows: dict[int, Row] = field(default_factory=dict)
     other: Any = None

@@ -323,7 +323,7 @@ def supervisor(
     command: tuple[str, ...] = ("sleep", "60"),
     errors: int | None = None,
     terminal: int | None = None,
-) -> "subprocess.Popen[bytes] | Fork":
+) -> subprocess.Popen[bytes] | Fork:
     """Start `redpaxos lock run` as a process, in the foreground of the terminal if one is given."""
     cluster = () if "--cluster" in options else ("--cluster", CLUSTER)
     run = ["lock", "run", name, *cluster, "--redis", server.unix_url, *options, "--", *command]

@@ -23,7 +23,7 @@ async def take_orders(cluster, names):
             try:
                 await call
                 outcomes["done"] += 1
-            except (redpaxos.NotDoneError, redpaxos.OutcomeUnknownError):
+            except redpaxos.NotDoneError, redpaxos.OutcomeUnknownError:
                 outcomes["retry"] += 1
 
         # The cluster starts late, so that some calls time out at every moment of its start.

@@ -89,7 +89,7 @@ class Cluster:
         self._options: tuple[str, ...] = ()
         self._processes: dict[str, subprocess.Popen[bytes] | Fork] = {}
 
-    def __enter__(self) -> "Cluster":
+    def __enter__(self) -> Cluster:
         return self
 
     def __exit__(self, *error: object) -> None:
@@ -291,7 +291,7 @@ def eventually(act: Callable[[], object], deadline_seconds: float = DEADLINE_SEC
             result = act()
             assert result is not False
             assert not isinstance(result, Sized) or len(result) > 0
-        except (RedpaxosError, AssertionError):
+        except RedpaxosError, AssertionError:
             if time.monotonic() - started > deadline_seconds:
                 raise
             # Polling without a pause would starve the nodes of CPU time.

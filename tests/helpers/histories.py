@@ -155,7 +155,7 @@ class Chronicle:
         """Record these operations as not done if the block raises a rejection or NotDoneError."""
         try:
             yield
-        except (RejectedError, NotDoneError):
+        except RejectedError, NotDoneError:
             self.not_done(*numbers)
             raise
 
@@ -350,11 +350,11 @@ class _RecordedStore(KeyValueStore):
         self._chronicle = chronicle
         self._client = client
 
-    def submit(self, command: KeyValueCommand, *, timeout: float = 10.0) -> "Future[KeyValueResult]":
+    def submit(self, command: KeyValueCommand, *, timeout: float = 10.0) -> Future[KeyValueResult]:
         settle = self._begin(command)
         future = super().submit(command, timeout=timeout)
 
-        def end(future: "Future[KeyValueResult]") -> None:
+        def end(future: Future[KeyValueResult]) -> None:
             with suppress(RedpaxosError):
                 settle(future.result)
 

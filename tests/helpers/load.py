@@ -31,7 +31,7 @@ def working(*works: Callable[[], Iterator[bool]]) -> Iterator[Callable[[int], No
     def await_more(more: int) -> None:
         with changed:
             wanted = [done + more for done in successes]
-            reached = changed.wait_for(lambda: all(map(int.__ge__, successes, wanted)), DEADLINE_SECONDS)
+            reached = changed.wait_for(lambda: all(map(int.__ge__, successes, wanted, strict=False)), DEADLINE_SECONDS)
             assert reached, f"{successes} steps succeeded instead of {wanted}"
 
     with ThreadPoolExecutor(len(works)) as pool:
@@ -56,7 +56,7 @@ class Load:
         for number in count():
             try:
                 self.acknowledged[f"w{number}"] = self._client.propose(number, id=f"w{number}", timeout=5.0).revision
-            except (NotDoneError, OutcomeUnknownError):
+            except NotDoneError, OutcomeUnknownError:
                 yield False
             else:
                 yield True

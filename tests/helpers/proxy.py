@@ -21,7 +21,7 @@ class Proxy:
         self._forgotten: set[socket.socket] = set()
         self.heal()
 
-    def __enter__(self) -> "Proxy":
+    def __enter__(self) -> Proxy:
         threading.Thread(target=self._accept, daemon=True).start()
         return self
 

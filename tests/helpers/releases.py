@@ -63,7 +63,7 @@ class OldClientError(Exception):
 class OldClient:
     """A program of the previous release that runs what a test tells it, with the names `redpaxos` and `client`."""
 
-    def __init__(self, process: "subprocess.Popen[str]") -> None:
+    def __init__(self, process: subprocess.Popen[str]) -> None:
         self.process = process
 
     def __call__(self, code: str, **values: object) -> Any:
@@ -92,7 +92,7 @@ class Release:
         self.prefix = ("env", f"PYTHONPATH={directory}", "PYTHONSAFEPATH=1")
 
     @contextmanager
-    def client(self, cluster: "Cluster") -> Iterator[OldClient]:
+    def client(self, cluster: Cluster) -> Iterator[OldClient]:
         """Start a client of this release. It is killed at the end, so the locks that it still holds have to expire."""
         command = [
             *self.prefix,

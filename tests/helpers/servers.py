@@ -157,7 +157,7 @@ class RedisServer:
         self.kill()
         self._directory.cleanup()
 
-    def __enter__(self) -> "RedisServer":
+    def __enter__(self) -> RedisServer:
         try:
             self._start_on_free_port()
         except BaseException:

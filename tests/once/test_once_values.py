@@ -53,7 +53,7 @@ class Doubled:
 @dataclass
 class Parcel:
     orders: list[Order]
-    inner: "Parcel | None"
+    inner: Parcel | None
 
 
 class Receipt(BaseModel):
@@ -307,7 +307,7 @@ def test_a_result_that_would_come_back_changed_is_not_stored_and_the_error_says_
 )
 def test_an_annotation_that_cannot_be_stored_is_refused_before_any_work(client, annotation):
     @once(client, key="job")
-    def pay(bank: "OnlyForTheTypeChecker") -> annotation:  # noqa: F821
+    def pay(bank: OnlyForTheTypeChecker) -> annotation:  # noqa: F821
         pytest.fail("it ran")
 
     with pytest.raises(RejectedError, match=r"the result of pay has the class \w+, which cannot be stored"):

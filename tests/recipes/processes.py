@@ -316,7 +316,7 @@ def _play_part(round_count):
     with tempfile.TemporaryDirectory() as directory:
         try:
             return Ended(str(dict(sorted(play(Path(directory), round_count, _THREAD_COUNT).items()))))
-        except (AssertionError, RedpaxosError, TimeoutError):
+        except AssertionError, RedpaxosError, TimeoutError:
             return Ended(traceback.format_exc(), is_wrong=True)
 
 

@@ -39,7 +39,7 @@ def _modules() -> list[ModuleType]:
 class Process:
     """The threads of one client, and what the network delivers to it. They are stopped and continued together."""
 
-    def __init__(self, threads: "VirtualThreads") -> None:
+    def __init__(self, threads: VirtualThreads) -> None:
         self.is_stopped = False
         self._threads = threads
         self._held: list[Callable[[], object]] = []
@@ -73,7 +73,7 @@ class VirtualThreads:
         # The process that runs now. A new thread belongs to it.
         self.process = Process(self)
 
-    def start(self, act: Callable[[], object]) -> "VirtualThread":
+    def start(self, act: Callable[[], object]) -> VirtualThread:
         """Run this function in a new thread, at the current virtual time."""
         thread = VirtualThread(self, act)
         thread.start()

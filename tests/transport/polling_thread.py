@@ -5,13 +5,10 @@ import threading
 from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future
-from typing import TypeVar
 
 from redpaxos.transport.base import Deliver, TransportClosedError, TransportStats
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.urls import find_addresses
-
-Returned = TypeVar("Returned")
 
 _FIRST_SECONDS = 2.0
 
@@ -57,7 +54,7 @@ class PollingThread:
             os.close(self._reading)
             os.close(self._writing)
 
-    def _run_on_thread(self, function: Callable[[], Returned]) -> Returned:
+    def _run_on_thread[Returned](self, function: Callable[[], Returned]) -> Returned:
         if self._closed.is_set():
             raise TransportClosedError("closed")
         if threading.current_thread() is self._thread:

@@ -38,7 +38,7 @@ def _denied_channels(instance: PubSub) -> tuple[str, ...]:
 class Connection:
     """One instance of a plug-in, and the calls that wait for it. Only one thread at a time may queue calls."""
 
-    def __init__(self, plugin: Plugin, on_echo: Callable[["Connection"], None]) -> None:
+    def __init__(self, plugin: Plugin, on_echo: Callable[[Connection], None]) -> None:
         """The instance is created once `thread` is started."""
         self._plugin = plugin
         self._on_echo = on_echo

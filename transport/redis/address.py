@@ -57,7 +57,7 @@ class Address:
 
     connection_class: Any
     settings: dict[str, Any] = field(repr=False)
-    sentinels: tuple["Address", ...] = ()
+    sentinels: tuple[Address, ...] = ()
     service: str = ""
     forced_host: str = ""  # Overrides the host that the Sentinels report.
     least_peer_count: int = 0  # A Sentinel that knows fewer other Sentinels is not trusted.
@@ -83,7 +83,7 @@ class Address:
         """Whether the server is a fakeredis instance."""
         return _is_fake(self.connection_class)
 
-    def at(self, host: str, port: int) -> "Address":
+    def at(self, host: str, port: int) -> Address:
         """Return the address of another server with the same settings."""
         return Address(self.connection_class, self.settings | {"host": host, "port": port})
 
@@ -138,7 +138,7 @@ def addresses_of_client(client: Any) -> list[Address]:
             return _cluster_nodes(client)
         if names & {"redis.client.Redis", "valkey.client.Valkey"}:
             return [_address_of_pool(client.connection_pool)]
-    except (ValueError, TypeError, redis.RedisError):
+    except ValueError, TypeError, redis.RedisError:
         # The error of redis-py is left out, because it may quote a password.
         raise TransportUrlError(
             f"cannot use this {kind.__name__}: redis-py cannot create a connection with its settings"

@@ -14,7 +14,7 @@ from typing import BinaryIO, NamedTuple, cast
 
 from msgspec.structs import replace
 
-from redpaxos.admin.backup.file import Backup, BackupFile, EntryRecord, Header, R, StreamRecord, verified_checksum
+from redpaxos.admin.backup.file import Backup, BackupFile, EntryRecord, Header, Record, StreamRecord, verified_checksum
 from redpaxos.admin.backup.log import by_command, remains_of
 from redpaxos.admin.backup.progress import Progress
 from redpaxos.errors import NotDoneError, RejectedError
@@ -107,7 +107,7 @@ class BackupChain:
         entry_count = last.header.log_revision + 1 - last.summary.first_revision
         self.summary = replace(last.summary, entries=entry_count, streams=len(streams))
 
-    def records(self, kind: type[R]) -> Iterator[R]:
+    def records[R: Record](self, kind: type[R]) -> Iterator[R]:
         """Yield the records of one kind. Only one such iteration may be in progress."""
         if kind is EntryRecord:
             return cast("Iterator[R]", self._entries())
@@ -115,7 +115,7 @@ class BackupChain:
             return cast("Iterator[R]", iter(self._streams))
         return self._last.records(kind)
 
-    def count(self, kind: type[R]) -> int:
+    def count[R: Record](self, kind: type[R]) -> int:
         """Return the number of records of one kind. For entries, that includes those which a later trim drops."""
         if kind is EntryRecord:
             return self._last.count(kind) + sum(part.backup.count(kind) for part in self._earlier)

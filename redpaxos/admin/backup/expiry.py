@@ -40,7 +40,7 @@ class Policy(NamedTuple):
                 intact = intact.adding(days.get(base, ""))
         return expired
 
-    def _keeps(self, day: str, later: "_Tally") -> bool:
+    def _keeps(self, day: str, later: _Tally) -> bool:
         """Return whether to keep a backup of this day. If the day is empty, all days of later backups count."""
         if later.full_count < self.full_count:
             return True
@@ -53,5 +53,5 @@ class _Tally(NamedTuple):
     full_count: int = 0
     days: frozenset[str] = frozenset()
 
-    def adding(self, day: str) -> "_Tally":
+    def adding(self, day: str) -> _Tally:
         return _Tally(self.full_count + 1, self.days | {day} if day else self.days)

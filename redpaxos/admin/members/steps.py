@@ -8,7 +8,6 @@ import time
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 from redpaxos.admin.members.changes import Reports, announce, join, remove, reported_members, voters
 from redpaxos.admin.members.waiting import waiting_stores
@@ -17,8 +16,6 @@ from redpaxos.client import Client, thread_of
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.members import Membership
-
-Found = TypeVar("Found")
 
 _PAUSE_SECONDS = 0.1
 _STATUS_SECONDS = 0.5
@@ -160,7 +157,7 @@ class MemberCommand:
         if not any(report.leads and report.membership.number >= members.number for report in self.reports):
             raise NotDoneError("there is no leader yet")
 
-    def _retry(self, attempt: Callable[[], Found], *, notifies: bool = True) -> Found:
+    def _retry[Found](self, attempt: Callable[[], Found], *, notifies: bool = True) -> Found:
         """Retry `attempt` until it succeeds or the command's deadline passes.
 
         Attempts fail for a while, because nodes restart after each change, and a new node may still be starting. Once a

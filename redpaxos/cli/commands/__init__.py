@@ -25,16 +25,17 @@ sim       runs simulated clusters
 """
 
 from collections.abc import Callable
+from typing import Any
 
 import click
 
-from redpaxos.cli.options import Command, Text, output_option, timeout_option, with_client_log, with_cluster
+from redpaxos.cli.options import Text, output_option, timeout_option, with_client_log, with_cluster
 
 node_option = click.option(
     "--node", type=Text(), default="", metavar="NAME", help="Read from this node.  [default: any node]"
 )
 
 
-def client_options(timeout: float = 10.0) -> Callable[[Command], Command]:
+def client_options[Command: Callable[..., Any]](timeout: float = 10.0) -> Callable[[Command], Command]:
     """Add the options that the command gets as `cluster`, `timeout` and `as_json`, and --log-level."""
     return lambda command: with_cluster(timeout_option(timeout)(output_option(with_client_log(command))))

@@ -1,14 +1,15 @@
 """`redpaxos log delayed` and `redpaxos log cancel`, and the options and output of a delayed `redpaxos propose`."""
 
+from collections.abc import Callable
 from contextlib import suppress
 from datetime import datetime
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
 from redpaxos.cli.commands import client_options
 from redpaxos.cli.exit_codes import ExitCode
-from redpaxos.cli.options import Cluster, Command, Name, Seconds, Subcommand
+from redpaxos.cli.options import Cluster, Name, Seconds, Subcommand
 from redpaxos.cli.output import print_json, print_result, print_value
 
 if TYPE_CHECKING:
@@ -24,7 +25,7 @@ def _parse_time(context: click.Context, parameter: click.Parameter, text: str | 
     raise click.BadParameter(f"{text!r} is not a time with a zone, such as 2030-01-31T09:00:00Z")
 
 
-def delay_options(command: Command) -> Command:
+def delay_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that the command gets as `delay` and `at`."""
     delay = click.option("--delay", type=Seconds(may_be_zero=True), help="Append VALUE after this time, such as 1h30m.")
     at = click.option("--at", callback=_parse_time, metavar="TIME", help="Append VALUE at this time, with its zone.")
@@ -47,7 +48,7 @@ def _time_text(time: datetime) -> str:
     return time.isoformat(timespec="milliseconds").replace("+00:00", "Z")
 
 
-def print_delayed(delayed: "Delayed", *, as_json: bool) -> ExitCode:
+def print_delayed(delayed: Delayed, *, as_json: bool) -> ExitCode:
     """Print the state of a delayed proposal as the JSON channel has it, and return the exit code."""
     from redpaxos.decisions import EPOCH, MILLISECOND
 

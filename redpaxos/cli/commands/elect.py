@@ -62,7 +62,7 @@ def elect(
         raise LockLostError(f"{holder!r} has lost the leadership of {name!r}")
 
 
-def _print_leader(name: str, claim: "Claim | None", *, as_json: bool) -> None:
+def _print_leader(name: str, claim: Claim | None, *, as_json: bool) -> None:
     """Print the leader of the election `name`. `claim` is the leader's claim, or None if there is no leader."""
     if claim is None:
         print_result({"lock": name, "holder": None, "token": None}, f"{name} has no leader", as_json=as_json)

@@ -86,7 +86,7 @@ def kv() -> None:
 @_consistency_option
 @client_options()
 def get(
-    *, key: str, prefix: bool, node: str, consistency: "Consistency", cluster: Cluster, timeout: float, as_json: bool
+    *, key: str, prefix: bool, node: str, consistency: Consistency, cluster: Cluster, timeout: float, as_json: bool
 ) -> int:
     """Print the value of KEY.
 
@@ -111,7 +111,7 @@ def get(
 @_node_option
 @_consistency_option
 @client_options()
-def ls(*, prefix: str, node: str, consistency: "Consistency", cluster: Cluster, timeout: float, as_json: bool) -> None:
+def ls(*, prefix: str, node: str, consistency: Consistency, cluster: Cluster, timeout: float, as_json: bool) -> None:
     """List the keys that start with PREFIX, or all keys.
 
     Prints the key, its value and its revision. With -o json, prints the fields key, value (value_base64 if it is not
@@ -169,7 +169,7 @@ def usage(*, prefix: str, depth: int, limit: int | None, cluster: Cluster, timeo
     _print_usage("(total)", groups)
 
 
-def _print_usage(label: str, groups: "list[PrefixUsage]") -> None:
+def _print_usage(label: str, groups: list[PrefixUsage]) -> None:
     """Print one row with the sum of these groups."""
     from redpaxos.admin.quota import size_text
 
@@ -179,7 +179,7 @@ def _print_usage(label: str, groups: "list[PrefixUsage]") -> None:
 
 
 def _print_items(
-    cluster: Cluster, prefix: str, consistency: "Consistency", node: str, timeout: float, *, as_json: bool
+    cluster: Cluster, prefix: str, consistency: Consistency, node: str, timeout: float, *, as_json: bool
 ) -> None:
     with cluster.connect() as client:
         for item in client.kv.items(prefix, consistency=consistency, node=node, timeout=timeout):
@@ -365,7 +365,7 @@ def watch(*, prefix: str, from_revision: int | None, node: str, cluster: Cluster
             sys.stdout.flush()
 
 
-def _warn_of_later_revision(client: "Client", revision: int, node: str) -> None:
+def _warn_of_later_revision(client: Client, revision: int, node: str) -> None:
     """Warn if the store has not reached this revision. The revision may be from an earlier cluster of the same name."""
     with suppress(NotDoneError):  # A timeout only skips the warning, and must not end the watch.
         # Even an empty listing includes the store's revision.
@@ -402,7 +402,7 @@ def _is_text(value: bytes) -> bool:
     return True
 
 
-def _parse(text: bytes) -> "tuple[list[Condition], list[Operation], list[Operation]]":
+def _parse(text: bytes) -> tuple[list[Condition], list[Operation], list[Operation]]:
     """Return a transaction's conditions, its `then` operations and its `else` operations."""
     import msgspec
 
@@ -448,7 +448,7 @@ def _check_extent(text: bytes) -> None:
         raise RejectedError(f"the transaction has {len(text)} bytes; {SIZE_LIMIT}")
 
 
-def _condition(*words: Any) -> "Condition":
+def _condition(*words: Any) -> Condition:
     """Parse a condition such as ["version", "key", ">", 0]."""
     from redpaxos.kv import Condition, Subject
 
@@ -464,7 +464,7 @@ def _condition(*words: Any) -> "Condition":
             raise ValueError(f"{shortened(str(list(words)))} is not a condition, such as {examples}")
 
 
-def _operation(*words: object) -> "Operation":
+def _operation(*words: object) -> Operation:
     """Parse an operation such as ["put", "key", "value"]."""
     from redpaxos.kv import Append, Delete, Expiring, Get, GetTtl, KeepTtl, Put, Range
 
@@ -499,7 +499,7 @@ def _operation(*words: object) -> "Operation":
 # ---- output ----------------------------------------------------------------------------------------------------------
 
 
-def _print_written(record: dict[str, Any], text: str, previous: "Item | None", *, asked: bool, as_json: bool) -> None:
+def _print_written(record: dict[str, Any], text: str, previous: Item | None, *, asked: bool, as_json: bool) -> None:
     """Print the result of a write, and the previous value if the user asked for it."""
     if asked:
         record = record | {"previous": _record(previous)}
@@ -508,7 +508,7 @@ def _print_written(record: dict[str, Any], text: str, previous: "Item | None", *
         _print_item(previous, as_json=False, with_key=True)
 
 
-def _print_item(item: "Item", *, as_json: bool, with_key: bool) -> None:
+def _print_item(item: Item, *, as_json: bool, with_key: bool) -> None:
     """Print a key with its value and revision. Without `with_key`, the text form is the bare value, for scripts."""
     if as_json:
         print_json(_record(item))
@@ -518,7 +518,7 @@ def _print_item(item: "Item", *, as_json: bool, with_key: bool) -> None:
         print_raw(item.value, ends_line=_is_text(item.value))
 
 
-def _print_change(change: "Change", *, as_json: bool) -> None:
+def _print_change(change: Change, *, as_json: bool) -> None:
     """Print one change from a watch. A change without a value is a deletion."""
     if as_json:
         print_json({"revision": change.revision, "key": change.key} | _value_record(change.value))
@@ -527,7 +527,7 @@ def _print_change(change: "Change", *, as_json: bool) -> None:
     print_line(numbered(change.revision), f"{change.key}  ", value)
 
 
-def _print_branch(branch: "Branch", operations: "list[Operation]", *, as_json: bool) -> None:
+def _print_branch(branch: Branch, operations: list[Operation], *, as_json: bool) -> None:
     """Print whether a transaction's conditions held, and the results of the `operations` that were executed."""
     if as_json:
         results = [_result_record(result) for result in branch.results]
@@ -539,7 +539,7 @@ def _print_branch(branch: "Branch", operations: "list[Operation]", *, as_json: b
         _print_outcome(operation, result)
 
 
-def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") -> None:
+def _print_outcome(operation: Operation, result: Written | Deleted | Found) -> None:
     """Print at least one line for each operation, so that people can match results and operations."""
     from redpaxos.kv import Append, Delete, Deleted, Expiring, Found, KeepTtl, Range, TimeLeft, appended_key
     from redpaxos.rpc.kv_messages import OmittedItems
@@ -577,7 +577,7 @@ def _print_outcome(operation: "Operation", result: "Written | Deleted | Found") 
             print_line(f"written: {key}")
 
 
-def _result_record(result: "Written | Deleted | Found") -> dict[str, Any]:
+def _result_record(result: Written | Deleted | Found) -> dict[str, Any]:
     """Return the result of one transaction operation, for JSON output."""
     from redpaxos.kv import Deleted, Found, TimeLeft
     from redpaxos.rpc.kv_messages import OmittedItems
@@ -595,7 +595,7 @@ def _result_record(result: "Written | Deleted | Found") -> dict[str, Any]:
     return {"count": result.count} if isinstance(result, Deleted) else {"revision": result.revision}
 
 
-def _record(item: "Item | None") -> dict[str, Any] | None:
+def _record(item: Item | None) -> dict[str, Any] | None:
     """Return a key with its value and metadata for JSON output, or None if the key does not exist."""
     if item is None:
         return None

@@ -208,7 +208,7 @@ def run(
                 wait_seconds = max(0.0, deadline - time.monotonic())
 
 
-def _acquire(held: "Lock", wait: float, timeout: float) -> bool:
+def _acquire(held: Lock, wait: float, timeout: float) -> bool:
     """Wait for the lock for at most `wait` seconds, and print who holds it."""
     # A claim is a place in the lock's queue: the holder's comes first, and then those of the waiting processes.
     claims = held.claims(timeout=timeout) if wait else []
@@ -221,7 +221,7 @@ def _acquire(held: "Lock", wait: float, timeout: float) -> bool:
 
 
 def run_held(
-    held: "Lock", ttl: float, command: Supervised, watchdog: Watchdog | None = None, **environment: str
+    held: Lock, ttl: float, command: Supervised, watchdog: Watchdog | None = None, **environment: str
 ) -> tuple[int, bool]:
     """Run the command. Return its exit code, and whether the lock was definitely held until the command exited.
 

@@ -109,7 +109,7 @@ def replace(*, old: str, new: str | None, cluster: Cluster, timeout: float, as_j
 
 
 def _execute_change(
-    change: "Change", names: tuple[str, ...], cluster: Cluster, timeout: float, *, force: bool, as_json: bool
+    change: Change, names: tuple[str, ...], cluster: Cluster, timeout: float, *, force: bool, as_json: bool
 ) -> None:
     """Validate the node `names`, make the change, and print the new membership. `force` is the --force flag."""
     from redpaxos.admin.members.changes import member_states
@@ -131,7 +131,7 @@ def _execute_change(
     )
 
 
-def _record(cluster: Cluster, members: "Membership") -> dict[str, Any]:
+def _record(cluster: Cluster, members: Membership) -> dict[str, Any]:
     """Return the membership for JSON output. `number` increases with each membership change."""
     return {"cluster": cluster.name, "number": members.number, "members": members.members}
 

@@ -5,13 +5,13 @@ import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 from click.core import ParameterSource
 
 from redpaxos.cli.exit_codes import ExitCode
-from redpaxos.cli.options import Command, Subcommand, output_option
+from redpaxos.cli.options import Subcommand, output_option
 from redpaxos.cli.output import print_json
 from redpaxos.support.text import decode_text, read_file
 
@@ -25,7 +25,7 @@ _SCHEDULERS = ("walk", "rounds")
 _FILE = click.Path(dir_okay=False, path_type=Path)
 
 
-def _seed_option(help_text: str) -> Callable[[Command], Command]:
+def _seed_option[Command: Callable[..., Any]](help_text: str) -> Callable[[Command], Command]:
     return click.option("--seed", type=click.IntRange(min=0), default=0, show_default=True, help=help_text)
 
 
@@ -182,7 +182,7 @@ def shrink(*, seed: int, scheduler: str, budget: int, save: Path | None, page: P
     return ExitCode.NO
 
 
-def _load_plan(path: Path) -> "Plan":
+def _load_plan(path: Path) -> Plan:
     """Read the --plan file, and report any problem as a usage error of that option."""
     from redpaxos.rpc.invalid import struct_from_json
     from redpaxos.simulation.scenarios.plan import Plan
@@ -197,7 +197,7 @@ def _load_plan(path: Path) -> "Plan":
         raise click.BadParameter(f"cannot read {path}: {error.strerror}", param_hint="--plan") from error
 
 
-def _write_page(path: Path | None, result: "Result") -> None:
+def _write_page(path: Path | None, result: Result) -> None:
     from redpaxos.simulation.runs.drawing import page
 
     if path is not None:
@@ -213,7 +213,7 @@ def _write(path: Path, content: bytes, option: str) -> None:
 
 
 @contextmanager
-def _progress(campaign: "Campaign") -> "Iterator[Callable[[Totals], None]]":
+def _progress(campaign: Campaign) -> Iterator[Callable[[Totals], None]]:
     """Show a progress bar with the number of violations, if standard error is a terminal.
 
     Yields a function that advances the bar by the runs that just finished.
@@ -233,7 +233,7 @@ def _progress(campaign: "Campaign") -> "Iterator[Callable[[Totals], None]]":
         label = f"seeds {campaign.next_seed} to {campaign.first_seed + campaign.run_count - 1}"
         task = bars.add_task(label, total=campaign.run_count, completed=campaign.summary.run_count, rate="")
 
-        def advance(part: "Totals") -> None:
+        def advance(part: Totals) -> None:
             # In runs per second. rich stores a finished bar's speed separately, and has no speed at the start.
             speed = bars.tasks[task].finished_speed or bars.tasks[task].speed or 0.0
             bars.update(
@@ -243,7 +243,7 @@ def _progress(campaign: "Campaign") -> "Iterator[Callable[[Totals], None]]":
         yield advance
 
 
-def _print_summary(total: "Totals", scheduler: str) -> None:
+def _print_summary(total: Totals, scheduler: str) -> None:
     """Print the totals of all runs, how often each fault occurred, and how to repeat each violation."""
     from redpaxos.simulation.scenarios.fault_kinds import CONSEQUENCES, FAULTS
 
@@ -262,7 +262,7 @@ def _print_summary(total: "Totals", scheduler: str) -> None:
         click.echo(f"repeat it with: redpaxos sim replay --scheduler {scheduler} --seed {seed}")
 
 
-def _print_kinds(total: "Totals", kinds: dict[str, str]) -> None:
+def _print_kinds(total: Totals, kinds: dict[str, str]) -> None:
     """Print each of these kinds of fault, with its meaning and how often it occurred."""
     # Wrap lines only on a terminal, so that programs such as grep see one kind per line. Without a terminal the
     # fallback width applies, which exceeds any line.

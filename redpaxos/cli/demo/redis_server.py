@@ -53,7 +53,7 @@ class EmbeddedServer:
         """Return the server's process id, or 0 if it is not running."""
         return self._process.pid if self._process is not None else 0
 
-    def client(self) -> "Redis":
+    def client(self) -> Redis:
         """Return a redis-py client, which the caller must close."""
         from redis import Redis
         from redis.backoff import NoBackoff
@@ -82,7 +82,7 @@ class EmbeddedServer:
             end_child(process, _STOP_SECONDS)
         self._directory.cleanup()
 
-    def __enter__(self) -> "EmbeddedServer":
+    def __enter__(self) -> EmbeddedServer:
         try:
             self.start()
         except BaseException:
@@ -131,7 +131,7 @@ def find_server() -> str:
 
 def start_child(
     command: list[str], output: int, *, errors: int = subprocess.STDOUT, environment: dict[str, str] | None = None
-) -> "subprocess.Popen[bytes]":
+) -> subprocess.Popen[bytes]:
     """Start a process that writes to these descriptors, gets no Ctrl-C, and dies with the calling thread."""
     return subprocess.Popen(
         command,
@@ -144,7 +144,7 @@ def start_child(
     )
 
 
-def end_child(process: "subprocess.Popen[bytes]", grace_seconds: float) -> int:
+def end_child(process: subprocess.Popen[bytes], grace_seconds: float) -> int:
     """Terminate a process, kill it if it is still running after `grace_seconds`, and return its exit status."""
     process.terminate()
     try:

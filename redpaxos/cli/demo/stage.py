@@ -115,7 +115,7 @@ class Stage(ExitStack):
         self._gateway_port = json.loads(announcement)["listen"].rpartition(":")[2]
         return ""
 
-    def _start_redpaxos(self, arguments: list[str], *, output: int, errors: int) -> "subprocess.Popen[bytes]":
+    def _start_redpaxos(self, arguments: list[str], *, output: int, errors: int) -> subprocess.Popen[bytes]:
         """Start a `redpaxos` subcommand that uses the demo's cluster."""
         # -P prevents modules in the user's directory from shadowing ours.
         command = [sys.executable, "-P", "-m", "redpaxos", *arguments, "--config", str(self._config)]

@@ -14,7 +14,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
 from hashlib import sha256
-from typing import Any, TypeVar
+from typing import Any
 
 from redpaxos.admin.health import Health
 from redpaxos.admin.report import read_reports, until_complete
@@ -35,7 +35,6 @@ PROPOSE = f"redpaxos:{CLUSTER}:propose"
 CHOSEN = f"redpaxos:{CLUSTER}:chosen"
 _REJECTED = f"redpaxos:{CLUSTER}:rejected"
 
-Found = TypeVar("Found")
 Message = dict[str, Any]
 
 
@@ -261,7 +260,7 @@ class Story:
         reports = read_reports(until_complete(node, self._client.reports(node=node, timeout=0.3)))
         return next((report.revision + 1 for report in reports if report.revision is not None), 0)
 
-    def _await(self, what: str, nodes: Sequence[str], look: Callable[[], Found | None]) -> Found:
+    def _await[Found](self, what: str, nodes: Sequence[str], look: Callable[[], Found | None]) -> Found:
         """Wait until `look` returns a truthy value, and return it.
 
         Raises DemoError on a timeout, or if one of the nodes has exited.
@@ -271,7 +270,7 @@ class Story:
             raise DemoError(f"timed out after {_DEADLINE_SECONDS} s, waiting for {what}")
         return found
 
-    def _poll(self, look: Callable[[], Found], seconds: float, nodes: Sequence[str] = ()) -> Found:
+    def _poll[Found](self, look: Callable[[], Found], seconds: float, nodes: Sequence[str] = ()) -> Found:
         """Poll `look` until it returns a truthy value or the timeout expires, and return its last result.
 
         Raises DemoError if one of the `nodes` exits meanwhile.

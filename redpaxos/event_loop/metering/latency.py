@@ -2,7 +2,6 @@
 
 import time
 from bisect import bisect_left
-from typing import Generic, TypeVar
 
 LATENCY_BUCKETS = (0.00025, 0.0005, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0)
 """The upper bounds of the histogram's buckets, in seconds."""
@@ -14,10 +13,8 @@ _PENDING_COUNT = 32
 # Some requests never get a response from this node. Their samples are discarded after this time.
 _EXPIRY_SECONDS = 30.0
 
-Key = TypeVar("Key")
 
-
-class Latency(Generic[Key]):
+class Latency[Key]:
     """A latency histogram, and the sampled requests that await their response."""
 
     def __init__(self) -> None:

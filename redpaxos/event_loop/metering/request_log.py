@@ -51,7 +51,7 @@ def _decode_answer(payload: bytes) -> _Answer:
     """Return an announcement's fields. A chosen value that is not JSON must not stop the node that logs it."""
     try:
         return msgspec.json.decode(payload, type=_Answer)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         # The value follows the other fields, whose strings contain no unescaped quote.
         return msgspec.json.decode(payload.partition(b',"value":')[0] + b"}", type=_Answer)
 

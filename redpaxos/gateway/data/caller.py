@@ -27,7 +27,7 @@ class Caller(Struct, frozen=True):
     spent_seconds: float = 0.0  # The part of that time which the command spent behind earlier commands.
 
     @classmethod
-    def of_gateway(cls) -> "Caller":
+    def of_gateway(cls) -> Caller:
         """Return a caller for the gateway's internal requests."""
         never = asyncio.get_running_loop().create_future()
         return cls(
@@ -65,11 +65,11 @@ class Caller(Struct, frozen=True):
             raise NotDoneError(f"not done within {self.answer_seconds:g} s: the cluster is slow, or the key is busy")
         return seconds
 
-    def with_new_deadline(self) -> "Caller":
+    def with_new_deadline(self) -> Caller:
         """Return a copy with a fresh deadline, for a blocking command."""
         return replace(self, began_at=time.monotonic(), spent_seconds=0.0)
 
-    def detached(self) -> "Caller":
+    def detached(self) -> Caller:
         """Return a copy with the same deadline, for work that continues if the connection closes."""
         return replace(self, gone=self.gone.get_loop().create_future())
 

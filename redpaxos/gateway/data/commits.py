@@ -14,7 +14,7 @@ import asyncio
 import time
 from collections.abc import Sequence
 from functools import partial
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError
 from redpaxos.gateway import limits
@@ -28,7 +28,7 @@ from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.kv import Condition, GetTtl, Subject, TimeLeft, Transaction
 from redpaxos.rpc.kv_messages import expect
 
-Outcome: TypeAlias = list[bytes] | RedpaxosError | None
+type Outcome = list[bytes] | RedpaxosError | None
 """An atomic unit's replies, its error, or None if a watched key has changed."""
 
 

@@ -47,13 +47,13 @@ class AtomicUnit(Struct, frozen=True):
     fence_owner: bytes | None = None  # Only for FENCE, which has one key and no instruction.
 
     @classmethod
-    def of(cls, caller: Caller, instructions: list[Instruction], watched: dict[str, WatchedKey]) -> "AtomicUnit":
+    def of(cls, caller: Caller, instructions: list[Instruction], watched: dict[str, WatchedKey]) -> AtomicUnit:
         """Return the unit for these instructions. Raises RefusalError if their keys are not allowed."""
         store_keys = {name: caller.store_key(name) for instruction in instructions for name in instruction.keys}
         return cls(instructions, store_keys, watched, counted_keys([*store_keys.values(), *watched]))
 
     @classmethod
-    def of_fence(cls, caller: Caller, name: bytes, owner: bytes) -> "AtomicUnit":
+    def of_fence(cls, caller: Caller, name: bytes, owner: bytes) -> AtomicUnit:
         """Return the unit for FENCE."""
         return cls([], {}, {}, (caller.store_key(name),), owner)
 

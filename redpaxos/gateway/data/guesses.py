@@ -35,7 +35,7 @@ class KeyGuess(NamedTuple):
         """
         return self.ends_at < math.inf and time.monotonic() - self.timed_at > _EARLY_SECONDS
 
-    def agrees_with(self, actual: "KeyGuess") -> bool:
+    def agrees_with(self, actual: KeyGuess) -> bool:
         """Return whether a reply computed from this guess is valid for the state that was just read."""
         has_same_expiry = actual.ends_at - _EARLY_SECONDS <= self.ends_at <= actual.ends_at + _LATE_SECONDS
         return self.revision == actual.revision and has_same_expiry

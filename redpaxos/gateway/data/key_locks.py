@@ -8,9 +8,8 @@ poll for a lock therefore do not delay its holder.
 import asyncio
 import time
 from collections.abc import Callable, Sequence
-from typing import TypeAlias
 
-KeyLockQueues: TypeAlias = "dict[str, dict[KeyLock, None]]"
+type KeyLockQueues = dict[str, dict[KeyLock, None]]
 """The FIFO queue of each key."""
 
 

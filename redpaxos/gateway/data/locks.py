@@ -108,7 +108,7 @@ class FairLocks:
                 return
             except RejectedError:
                 return  # The claim will expire instead.
-            except (NotDoneError, OutcomeUnknownError):
+            except NotDoneError, OutcomeUnknownError:
                 await asyncio.sleep(_PAUSE_SECONDS)
 
 

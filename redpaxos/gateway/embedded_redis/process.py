@@ -14,7 +14,6 @@ import tempfile
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
-from typing import TypeAlias
 
 import hiredis
 
@@ -23,7 +22,7 @@ from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import IN_SCRIPTS, SCRIPT_COMMANDS
 from redpaxos.gateway.embedded_redis.framing import Exchange
 
-Section: TypeAlias = list[tuple[bytes, bytes]]
+type Section = list[tuple[bytes, bytes]]
 """The (channel, message) pairs that were published between two markers."""
 
 MARK_CHANNEL = secrets.token_hex(8).encode()

@@ -8,13 +8,12 @@ import copy
 import time
 from collections import deque
 from collections.abc import Iterator
-from typing import TypeAlias
 
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.commands import checked_command
 from redpaxos.gateway.refusals import RefusalError
 
-ParsedRequest: TypeAlias = list[bytes] | RefusalError
+type ParsedRequest = list[bytes] | RefusalError
 """A request's words, with the command name in upper case, or the error that rejects it."""
 
 _SEGMENT_BYTES = 1024

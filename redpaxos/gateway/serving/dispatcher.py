@@ -7,7 +7,6 @@ from collections import deque
 from collections.abc import Awaitable, Callable
 from functools import partial
 from itertools import dropwhile, takewhile
-from typing import TypeAlias
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.gateway import limits, resp
@@ -27,8 +26,8 @@ from redpaxos.gateway.serving.subscriptions import Topics, Wire
 from redpaxos.gateway.serving.transactions import PreparedCommand, Transactions
 from redpaxos.gateway.users import User
 
-_Handler: TypeAlias = Callable[[Caller, list[bytes]], Awaitable[PreparedCommand | bytes]]
-_Step: TypeAlias = PreparedCommand | RedpaxosError | bytes
+type _Handler = Callable[[Caller, list[bytes]], Awaitable[PreparedCommand | bytes]]
+type _Step = PreparedCommand | RedpaxosError | bytes
 
 _log = logging.getLogger("redpaxos.gateway")
 

@@ -4,19 +4,16 @@ import asyncio
 import logging
 import ssl
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.support.text import read_file
-
-T = TypeVar("T")
 
 _log = logging.getLogger("redpaxos.gateway")
 
 LOOK_SECONDS = 1.0
 
 
-class ChangingFiles(Generic[T]):
+class ChangingFiles[T]:
     """A value loaded from files that may change. If they become invalid, the last valid value stays in effect."""
 
     def __init__(self, paths: list[str], read: Callable[[], T]) -> None:

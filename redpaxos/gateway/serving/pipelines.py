@@ -17,7 +17,6 @@ LOCK therefore stops waiting if it would delay the commands of a lock holder, wh
 
 import asyncio
 from collections.abc import Sequence
-from typing import TypeAlias
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.gateway import limits
@@ -26,7 +25,7 @@ from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS
 from redpaxos.gateway.refusals import RefusalError
 from redpaxos.gateway.serving.backlog import Backlog, ParsedRequest
 
-Result: TypeAlias = RedpaxosError | bytes
+type Result = RedpaxosError | bytes
 
 _NEED_CLUSTER = frozenset([*KEY_FINDERS, *WRITES, b"FENCE", b"LOCK", b"UNLOCK"]) - {b"PING"}
 """RENEW is omitted, because repeating it is harmless and rejecting it is not."""

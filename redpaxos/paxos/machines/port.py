@@ -79,7 +79,7 @@ class Machine(Protocol):
         """
         ...
 
-    def waiter(self, question: bytes) -> "Waiter":
+    def waiter(self, question: bytes) -> Waiter:
         """Return a function that answers the query, or returns b"" while there is no answer.
 
         The node calls that function immediately, and again after each change.

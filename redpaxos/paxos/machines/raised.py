@@ -23,7 +23,7 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
     text: str
 
     @classmethod
-    def of(cls, error: BaseException) -> "Raised":
+    def of(cls, error: BaseException) -> Raised:
         """Describe any exception, truncated to a bounded size."""
         try:
             text = str(error)
@@ -33,7 +33,7 @@ class Raised(Struct, frozen=True, array_like=True, gc=False):
         return cls(_cut(type(error).__name__, _NAME_LENGTH), _cut(text, TEXT_LENGTH))
 
     @classmethod
-    def in_reason(cls, reason: bytes) -> "Raised | None":
+    def in_reason(cls, reason: bytes) -> Raised | None:
         """Parse the exception from a rejection reason. Return None for any other reason."""
         if not reason.startswith(_REASON):
             return None

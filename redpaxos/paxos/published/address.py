@@ -4,7 +4,6 @@ import contextlib
 import json
 import re
 from itertools import islice
-from typing import TypeVar
 
 import msgspec
 from msgspec import Raw, Struct
@@ -20,8 +19,6 @@ _TOKEN_COUNT = 64
 _STRING = rb'"(?:[^"\\]++|\\.)*+"?'
 _TOKEN = re.compile(rb"(?P<open>[\[{]+)|(?P<close>[\]}]+)|(?P<key>%b)(?:\s*+:\s*+(?P<text>%b))?" % (_STRING, _STRING))
 _ABSENT = Raw(b"null")
-
-Field = TypeVar("Field")
 
 
 class Address(Struct, frozen=True, gc=False):
@@ -50,7 +47,7 @@ def address_of(payload: bytes) -> Address:
     """Return the address of any payload, without loading its value into memory."""
     try:
         fields = _decoder.decode(payload)
-    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError):
+    except msgspec.MsgspecError, UnicodeDecodeError, RecursionError:
         fields = _parse_leniently(payload[:_SCANNED_BYTES])
     reply = _decoded(fields.reply, str) or ""
     return Address(
@@ -70,7 +67,7 @@ def is_read(payload: bytes) -> bool:
     return False
 
 
-def _decoded(field: Raw, kind: type[Field]) -> Field | None:
+def _decoded[Field](field: Raw, kind: type[Field]) -> Field | None:
     if field is not _ABSENT and len(field) <= _FIELD_BYTES:
         with contextlib.suppress(msgspec.MsgspecError, UnicodeDecodeError):
             return msgspec.json.decode(field, type=kind)
@@ -82,7 +79,7 @@ def _parse_leniently(payload: bytes) -> _Fields:
     try:
         # Numbers are not needed, and converting them is the slowest part.
         found = json.loads(payload.decode("utf-8-sig", "surrogateescape"), strict=False, parse_int=len, parse_float=len)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         found = None
     if not isinstance(found, dict):
         return _scan(payload)

@@ -12,7 +12,6 @@ node's files, or a copy of a running replica.
 from bisect import bisect_left
 from collections.abc import Iterable
 from operator import attrgetter
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -31,16 +30,14 @@ from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned, Voted
 from redpaxos.paxos.values import Batch, Entry, MajorityDigest
 
-_VoteT = TypeVar("_VoteT", Voted, SavedVote)
-
 # The overhead of an entry in a page, excluding its id and value.
 _ENTRY_BYTES = 64
 
 
-def highest_votes(votes: Iterable[_VoteT], first_slot: int) -> list[_VoteT]:
+def highest_votes[V: (Voted, SavedVote), VoteT: (Voted, SavedVote)](votes: Iterable[V], first_slot: int) -> list[V]:
     """Return the vote with the highest ballot in each slot, from `first_slot` up to the first slot without a vote."""
     highest = {vote.slot: vote for vote in sorted(votes, key=attrgetter("ballot"))}
-    found: list[_VoteT] = []
+    found: list[V] = []
     while vote := highest.get(first_slot + len(found)):
         found.append(vote)
     return found

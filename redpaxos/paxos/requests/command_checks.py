@@ -20,7 +20,11 @@ def has_values(command: LogCommand, entries: Sequence[Entry]) -> bool:
     parts = command.parts if isinstance(command, Append) else ()
     has_streams = [Part(part.stream, part.count) for part in parts] == list(_parts_of(entries))
     stored = [entry.value for entry in entries]
-    return has_streams and len(command.values) == len(stored) and all(map(is_same_json, command.values, stored))
+    return (
+        has_streams
+        and len(command.values) == len(stored)
+        and all(map(is_same_json, command.values, stored, strict=True))
+    )
 
 
 def is_retry(command: LogCommand, first: LogCommand) -> bool:

@@ -11,7 +11,7 @@ Silence is not consent. Each of the following casts a vote to keep everything:
 
 import json
 from collections.abc import Iterable
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 import msgspec
 from msgspec import Meta, Struct
@@ -30,7 +30,7 @@ _DISCOVERY_ROUNDS = 3
 _LOG_STORE = "/log"
 _UNKNOWN_NODE = ""
 
-_Limit: TypeAlias = Annotated[int, Meta(ge=0)] | Annotated[float, Meta(ge=0)]
+type _Limit = Annotated[int, Meta(ge=0)] | Annotated[float, Meta(ge=0)]
 
 
 class Limits(Struct, frozen=True):
@@ -110,7 +110,7 @@ class RetentionPoll:
         """Record an event loop's report. An unreadable one counts as lost."""
         try:
             reply = msgspec.convert(json.loads(report.json), _Reply)
-        except (ValueError, msgspec.ValidationError, RecursionError):
+        except ValueError, msgspec.ValidationError, RecursionError:
             return
         peer = self._peers.setdefault(source, _Peer())
         peer.silent_rounds = 0

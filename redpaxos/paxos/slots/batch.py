@@ -5,7 +5,7 @@ quorums at different ballots, but an entry must be identical on every node.
 """
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import TypeVar, assert_never
+from typing import assert_never
 
 import msgspec
 
@@ -32,8 +32,6 @@ from redpaxos.paxos.values import (
     Upgrade,
     operations_size,
 )
-
-T = TypeVar("T")
 
 # The overhead counted for each value of an append. It bounds the number of entries in a slot of tiny values.
 _VALUE_BYTES = 48
@@ -104,7 +102,7 @@ def single_append_in(batch: Batch) -> Append | None:
     return None
 
 
-def in_pages(items: Iterable[T], size_of: Callable[[T], int], limit_bytes: int) -> Iterator[tuple[T, ...]]:
+def in_pages[T](items: Iterable[T], size_of: Callable[[T], int], limit_bytes: int) -> Iterator[tuple[T, ...]]:
     """Yield the items in order, in pages of at most `limit_bytes`. A larger item gets its own page."""
     page: list[T] = []
     size = 0

@@ -62,7 +62,7 @@ def _single_value_entries(learned: Learned) -> tuple[Entry, ...]:
         return ()
     try:
         batch = _decode_single_values(learned.value)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return ()
     notes = decode_notes(learned.notes)
     if len(notes.runs) != len(batch.actions):

@@ -116,7 +116,12 @@ def chosen_slot(learned: Learned, store_reader: StoreReader, erased: Container[i
 
 def _for_any_client(action: Action) -> Iterable[Action]:
     if isinstance(action, LogCommand):
-        return map(Command, chain((action.id,), repeat("")), (bare(value) or NO_DIGEST for value in action.values))
+        return map(
+            Command,
+            chain((action.id,), repeat("")),
+            (bare(value) or NO_DIGEST for value in action.values),
+            strict=False,
+        )
     if isinstance(action, ClassChange):
         return (action.call,)
     # A step of the delayed proposals has no session. Its value may have been cancelled or erased since.

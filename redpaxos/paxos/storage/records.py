@@ -105,9 +105,9 @@ class Horizon(Struct, frozen=True, array_like=True, tag="Horizon", gc=False):
     # This store has removed the slots below.
     removed_slot: Slot = 0
 
-    def raised(self, other: "Horizon") -> "Horizon":
+    def raised(self, other: Horizon) -> Horizon:
         """Return the field-by-field maximum of the two horizons."""
-        return Horizon(*map(max, astuple(self), astuple(other)))
+        return Horizon(*map(max, astuple(self), astuple(other), strict=True))
 
 
 class Purged(Struct, frozen=True, array_like=True, tag="Purged", gc=False):

@@ -105,7 +105,7 @@ def _possible_releases(first_content: bytes) -> Iterable[int]:
     """Return the release that a snapshot names, unless it is unknown. An unreadable first part rules out none."""
     try:
         release = msgspec.msgpack.decode(first_content, type=_HeadStart).release
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return KNOWN_RELEASES
     return (release,) if release in KNOWN_RELEASES else ()
 
@@ -129,7 +129,7 @@ class _Digests:
         for digest in self._digests.values():
             digest.update(content)
 
-    def copy(self) -> "_Digests":
+    def copy(self) -> _Digests:
         other = copy(self)
         other._digests = {release: digest.copy() for release, digest in self._digests.items()}  # noqa: SLF001
         return other

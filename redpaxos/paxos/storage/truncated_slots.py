@@ -1,7 +1,6 @@
 """Finds the slots that a page of the log lacks because they were truncated (paxos/replica/truncation.py)."""
 
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 from redpaxos.paxos.ballot import Slot
 from redpaxos.paxos.storage.reader import StoreReader
@@ -9,8 +8,6 @@ from redpaxos.paxos.storage.records import Learned
 
 SlotRange = tuple[Slot, Slot]
 """The first missing slot, and the first slot after it that is not missing."""
-
-T = TypeVar("T")
 
 
 def find_truncated_slots(
@@ -32,7 +29,7 @@ def find_truncated_slots(
     return tuple(truncated_slots)
 
 
-def assign_slots(
+def assign_slots[T](
     first_slot: int, contents: Iterable[T], truncated_slots: Iterable[SlotRange]
 ) -> tuple[list[tuple[int, T]], int]:
     """Return each item of a page with its slot, and the slot after the page."""

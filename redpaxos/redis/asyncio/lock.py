@@ -7,7 +7,7 @@ from collections.abc import Callable, Coroutine
 from datetime import timedelta
 from functools import partial, update_wrapper
 from types import TracebackType
-from typing import Any, Literal, Self, TypeVar, cast
+from typing import Any, Literal, Self, cast
 
 import redis.asyncio.lock
 from redis.exceptions import LockError, LockNotOwnedError
@@ -18,8 +18,6 @@ from redpaxos.locks.lookalike import LikeFunction
 from redpaxos.redis.base import OnCluster
 
 __all__ = ["Lock", "LockError", "LockNotOwnedError"]
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 
 class _ForItsCaller(LikeFunction, partial[Any]):
@@ -34,12 +32,12 @@ class _ForItsCaller(LikeFunction, partial[Any]):
         begin_flow()
         return super().__call__(*args, **kwargs)
 
-    def __get__(self, lock: object, kind: type | None = None) -> "_ForItsCaller":
+    def __get__(self, lock: object, kind: type | None = None) -> _ForItsCaller:
         """Bind the method to a lock, as Python does for a plain function but not for a partial."""
         return self if lock is None else _caller_bound(self.func.__get__(lock))
 
 
-def _caller_bound(method: F) -> F:
+def _caller_bound[F: Callable[..., Any]](method: F) -> F:
     """Decorate a coroutine method so that it acts on behalf of the calling task."""
     return cast(F, update_wrapper(_ForItsCaller(method), method))
 

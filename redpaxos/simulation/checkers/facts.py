@@ -178,7 +178,7 @@ class Group:
         # The values of retained entries must be intact. The others may be digests.
         kept = {entry.value for entry in self.entries[self.first_revision - 1 :] if entry.slot == number}
         values = {value for action in found.actions if isinstance(action, LogCommand) for value in action.values}
-        return kept <= values and all(map(_is_same_or_trimmed, chosen.actions, found.actions))
+        return kept <= values and all(map(_is_same_or_trimmed, chosen.actions, found.actions, strict=False))
 
     def refusals_of(self, append: Append) -> list[Refusal]:
         """Return the rejections of all appends with the same id and conditions as this one."""

@@ -13,7 +13,6 @@ from functools import partial
 from itertools import islice
 from multiprocessing import active_children, parent_process
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 from msgspec import Struct, field
@@ -23,8 +22,6 @@ from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import WALK
 from redpaxos.support.text import decode_text, read_file
-
-T = TypeVar("T")
 
 SEEDS_PER_PART = 10
 """The number of runs that are aggregated into one reported result."""
@@ -43,7 +40,7 @@ class Totals(Struct):
     # The violations by seed.
     violations: dict[int, Violation] = {}
 
-    def add(self, other: "Totals") -> None:
+    def add(self, other: Totals) -> None:
         """Merge the totals of other runs into these."""
         self.run_count += other.run_count
         self.step_count += other.step_count
@@ -94,7 +91,7 @@ class Campaign(Struct):
         write_whole(path, msgspec.json.encode(self))
 
     @classmethod
-    def load(cls, path: Path) -> "Campaign":
+    def load(cls, path: Path) -> Campaign:
         """Read a campaign from a file. Raise ValueError with a one-line message if the file is invalid."""
         try:
             return struct_from_json(decode_text(read_file(path)).encode(), cls, _counter)
@@ -134,7 +131,7 @@ def summarize(seed: int, result: Result) -> Totals:
     )
 
 
-def side_by_side(parts: Iterable[Callable[[], T]], jobs: int) -> Generator[tuple[int, T]]:
+def side_by_side[T](parts: Iterable[Callable[[], T]], jobs: int) -> Generator[tuple[int, T]]:
     """Run the tasks in `jobs` processes, and yield the index and result of each as it finishes.
 
     With one job, they run in the current process.

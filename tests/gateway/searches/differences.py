@@ -41,7 +41,7 @@ class Reply(NamedTuple):
     """A decoded reply: its first byte, and its text or its elements."""
 
     kind: bytes
-    content: "bytes | tuple[Reply, ...] | None"
+    content: bytes | tuple[Reply, ...] | None
 
     def __repr__(self):
         return f"{self.kind.decode()}{self.content!r}"

@@ -166,7 +166,7 @@ class Request(NamedTuple):
 
     words: list[bytes]
     keys: tuple[bytes, ...] = ()
-    calls: tuple["Request", ...] = ()  # What the calling script runs.
+    calls: tuple[Request, ...] = ()  # What the calling script runs.
 
     @property
     def command(self):

@@ -143,7 +143,7 @@ class Shop:
             connection.request("GET", "/")
             answer = connection.getresponse()
             text = answer.read().decode()
-        except (ConnectionError, IncompleteRead):
+        except ConnectionError, IncompleteRead:
             return False
         finally:
             connection.close()

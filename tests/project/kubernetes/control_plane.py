@@ -95,7 +95,7 @@ def control_plane(directory: Path) -> Iterator[ControlPlane]:
     (directory / "tokens.csv").write_text(f"{plane.token},admin,admin,system:masters\n")
     with ExitStack() as stack:
 
-        def start(program: str, **options: object) -> "subprocess.Popen[bytes]":
+        def start(program: str, **options: object) -> subprocess.Popen[bytes]:
             flags = [f"--{name.replace('_', '-')}={value}" for name, value in options.items()]
             process = subprocess.Popen(
                 [_PROGRAMS / program, *flags],
@@ -109,7 +109,7 @@ def control_plane(directory: Path) -> Iterator[ControlPlane]:
             stack.callback(process.kill)
             return process
 
-        def await_object(path: str, process: "subprocess.Popen[bytes]") -> None:
+        def await_object(path: str, process: subprocess.Popen[bytes]) -> None:
             eventually(lambda: process.poll() is not None or plane.has(path), DEADLINE_SECONDS)
             assert process.poll() is None, f"{process.args} has ended: see its log in {directory}"
 

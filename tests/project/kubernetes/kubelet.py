@@ -30,7 +30,7 @@ NODE, WORKER = "redpaxos", "shop"
 class Container(NamedTuple):
     """A pod's process."""
 
-    process: "subprocess.Popen[bytes]"
+    process: subprocess.Popen[bytes]
     probe_url: str
     liveness_url: str
 
@@ -48,7 +48,7 @@ class Kubelet:
         self._stopped = Event()
         self._pool = ThreadPoolExecutor(1)
 
-    def __enter__(self) -> "Kubelet":
+    def __enter__(self) -> Kubelet:
         self._running = self._pool.submit(self._run)
         return self
 

@@ -50,7 +50,7 @@ class Host:
         for path in ("etc/cron.d", "etc/redis", "etc/systemd/system", "var/lib/prometheus/node-exporter"):
             (root / path).mkdir(parents=True)
 
-    def __enter__(self) -> "Host":
+    def __enter__(self) -> Host:
         return self
 
     def __exit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
@@ -126,7 +126,7 @@ class Host:
         if service.get("Type") == "oneshot":
             assert process.wait() == 0
 
-    def _spawn(self, unit: str, command: list[str], **variables: str) -> "subprocess.Popen[bytes]":
+    def _spawn(self, unit: str, command: list[str], **variables: str) -> subprocess.Popen[bytes]:
         self.services[unit] = subprocess.Popen(
             command,
             env=self._environment | variables,

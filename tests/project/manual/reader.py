@@ -115,7 +115,7 @@ class Reader:
         if not is_recorded:
             self._recorded = self._environment
 
-    def __enter__(self) -> "Reader":
+    def __enter__(self) -> Reader:
         return self
 
     def __exit__(self, *error: object) -> None:
@@ -217,7 +217,7 @@ class Reader:
         ]
         self._nodes += started
         expected = [self._replaced(line) for _, line in commands]
-        heard = "".join(map(_await_lines, started, expected))
+        heard = "".join(map(_await_lines, started, expected, strict=False))
         # The README tells its reader to wait only until the nodes are up.
         if "node run n1 " in block.text and block.page != "README.md":
             self._await_leader(len(started))
@@ -272,7 +272,7 @@ class Reader:
         self._exports += [self._replaced(command) for command, _ in commands if command.startswith("export ")]
         return block, "".join(f"{output}{_MARK}\n" for _, output in commands), printed
 
-    def _job(self, number: str) -> "subprocess.Popen[str]":
+    def _job(self, number: str) -> subprocess.Popen[str]:
         """Return the background process that the reader's shell calls `%1`, `%2` and so on."""
         return self._nodes[int(number.removeprefix("%")) - 1]
 
@@ -303,7 +303,7 @@ class Reader:
         return _WRITTEN_PORT.sub(str(self._port_number), text).replace(WRITTEN_URL, self.server.url)
 
 
-def _await_lines(process: "subprocess.Popen[str]", expected: str) -> str:
+def _await_lines(process: subprocess.Popen[str], expected: str) -> str:
     """Wait until the process has printed these lines, among any others. Return them, or else all that it printed.
 
     The parts around a line `…` may come in any order, because they may come from different threads.
@@ -317,12 +317,12 @@ def _await_lines(process: "subprocess.Popen[str]", expected: str) -> str:
     return said
 
 
-def _lines(process: "subprocess.Popen[str]", count: int) -> str:
+def _lines(process: subprocess.Popen[str], count: int) -> str:
     """The next lines, or those that there are."""
     return "".join(islice(_output(process), count))
 
 
-def _output(process: "subprocess.Popen[str]") -> Iterator[str]:
+def _output(process: subprocess.Popen[str]) -> Iterator[str]:
     """Line by line; the process is killed where it is silent for too long, so that the test ends with what was said."""
     assert process.stdout is not None
     while True:

@@ -273,7 +273,7 @@ def test_an_application_gets_its_own_password_and_only_the_rights_of_app(tmp_pat
     assert password not in (tmp_path / "app.login").read_text()
 
 
-def acl_script(directory: Path, *arguments: str) -> "subprocess.CompletedProcess[str]":
+def acl_script(directory: Path, *arguments: str) -> subprocess.CompletedProcess[str]:
     command = ["sh", ROOT / "docs/deploy/acl.sh", *arguments]
     return subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
 

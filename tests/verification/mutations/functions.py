@@ -53,8 +53,14 @@ class Function(Struct, frozen=True):
             source = f"class {name}:\n{indent(source, '    ')}"
         code = compile(source, f"<mutant of {self.name}>", "exec", dont_inherit=True)
         for name in names:
-            code = next(inner for inner in code.co_consts if isinstance(inner, CodeType) and inner.co_name == name)
+            code = _inner_code(code, name)
         return code
+
+
+def _inner_code(outer: CodeType, name: str) -> CodeType:
+    """Return the code of a class or function that `outer` defines. A generic one is inside a scope for its types."""
+    by_name = {inner.co_name: inner for inner in outer.co_consts if isinstance(inner, CodeType)}
+    return by_name.get(name) or _inner_code(by_name[f"<generic parameters of {name}>"], name)
 
 
 @cache

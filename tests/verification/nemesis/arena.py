@@ -99,7 +99,7 @@ class Arena:
         self._parts = ExitStack()
         self._began = time.monotonic()
 
-    def __enter__(self) -> "Arena":
+    def __enter__(self) -> Arena:
         with ExitStack() as parts:
             if self._apart:
                 self.hosts = parts.enter_context(Hosts([REDIS, *self.nodes, *self.clients]))

@@ -100,7 +100,7 @@ class Company:
         # The reader of each process's output.
         self._threads: dict[str, threading.Thread] = {}
 
-    def __enter__(self) -> "Company":
+    def __enter__(self) -> Company:
         return self
 
     def __exit__(self, *error: object) -> None:

@@ -143,7 +143,7 @@ class Crowds:
         self._directory = directory
         self._processes: dict[str, subprocess.Popen[bytes]] = {}
 
-    def __enter__(self) -> "Crowds":
+    def __enter__(self) -> Crowds:
         return self
 
     def __exit__(self, *error: object) -> None:

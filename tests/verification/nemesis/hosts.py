@@ -34,7 +34,7 @@ class Hosts:
         self._holders: dict[str, subprocess.Popen[bytes]] = {}
         self._wire: subprocess.Popen[str] | None = None
 
-    def __enter__(self) -> "Hosts":
+    def __enter__(self) -> Hosts:
         try:
             self._start()
         except BaseException:

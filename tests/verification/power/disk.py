@@ -48,7 +48,7 @@ class _Change(NamedTuple):
         else:
             content[self.offset : self.offset + len(self.data)] = self.data
 
-    def pieces(self, unit_bytes: int) -> Iterator["_Change"]:
+    def pieces(self, unit_bytes: int) -> Iterator[_Change]:
         """Split a write at each multiple of the unit."""
         end = self.offset + len(self.data)
         for boundary in range(self.offset - self.offset % unit_bytes, end, unit_bytes):

@@ -195,7 +195,7 @@ if __name__ == "__main__":
             signal.signal(number, signal.default_int_handler)
     try:
         main(standalone_mode=False)
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         sys.exit("stopped; run the same command to resume")
     except click.ClickException as error:
         error.show()

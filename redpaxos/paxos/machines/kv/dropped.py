@@ -51,7 +51,7 @@ class DroppedKeys:
         self._spans = []
         self._start = start
 
-    def copy(self) -> "DroppedKeys":
+    def copy(self) -> DroppedKeys:
         """Return an independent copy of the current spans."""
         other = DroppedKeys()
         other._spans = self._spans.copy()

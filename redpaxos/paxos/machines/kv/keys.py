@@ -35,7 +35,7 @@ class Runs:
     def __iter__(self) -> Iterator[str]:
         return chain.from_iterable(self.lists)
 
-    def extend(self, later: "Runs") -> None:
+    def extend(self, later: Runs) -> None:
         """Add these keys at the end."""
         self.lists += later.lists
         self.count += later.count

@@ -430,7 +430,7 @@ class Branch(Struct, frozen=True, array_like=True, tag=5, gc=False):
 
     succeeded: bool
     revision: int
-    results: tuple["Written | Deleted | Found | TimeLeft", ...]
+    results: tuple[Written | Deleted | Found | TimeLeft, ...]
 
     def __bool__(self) -> bool:
         return self.succeeded

@@ -10,7 +10,7 @@ for the upgrade. An old worker exits with that sentence, and keeps its shards un
 """
 
 from collections.abc import Iterable
-from typing import Annotated, TypeAlias
+from typing import Annotated
 
 from msgspec import Meta, Struct
 from msgspec.structs import replace
@@ -64,7 +64,7 @@ class OldSuspect(Struct, frozen=True, array_like=True):
     exit_count: int = 0
 
 
-_Suspects: TypeAlias = dict[int, dict[int, OldSuspect]]  # By shard and revision.
+type _Suspects = dict[int, dict[int, OldSuspect]]  # By shard and revision.
 
 
 class OldProgress(Struct, frozen=True, array_like=True):

@@ -7,11 +7,9 @@ Each docstring states a contract. If an override violates it, verdicts may be wr
 from abc import ABC, abstractmethod
 from collections.abc import Hashable, Sequence
 from enum import Enum
-from typing import Final, Generic, Self, TypeVar
+from typing import Final, Self
 
 from redpaxos.simulation.linearizability.history import HistoryError, Input, Operation, Output, RecordedOutcome, text_of
-
-State = TypeVar("State", bound=Hashable)
 
 
 class Sign(Enum):
@@ -35,7 +33,7 @@ NOTHING: Final = Sign.NOTHING
 ObservedOutput = Output | Sign
 
 
-class Model(ABC, Generic[State]):
+class Model[State: Hashable](ABC):
     """A deterministic object for one key. States are hashable and never None."""
 
     name = "model"
@@ -55,7 +53,7 @@ class Model(ABC, Generic[State]):
         The output UNKNOWN means that the operation took effect, with any result.
         """
 
-    def validate(self, input: Input, output: ObservedOutput) -> None:
+    def validate(self, input: Input, output: ObservedOutput) -> None:  # noqa: B027 - optional.
         """Raise HistoryError if this model does not support the operation."""
 
     def for_history(self, operations: Sequence[Operation]) -> Self:
@@ -134,7 +132,7 @@ def observed_output(operation: Operation) -> ObservedOutput:
     return operation.output if operation.outcome is RecordedOutcome.DONE else UNKNOWN
 
 
-def refuse(model: Model[State], input: Input, output: ObservedOutput, usage: str) -> HistoryError:
+def refuse[State: Hashable](model: Model[State], input: Input, output: ObservedOutput, usage: str) -> HistoryError:
     """Return the error for an operation that the model does not support."""
     description = "" if output is UNKNOWN else f" → {text_of(output)}"
     return HistoryError(f"the {model.name} model has no operation {text_of(input)}{description}; it has {usage}")

@@ -46,13 +46,13 @@ class Number(NamedTuple):
         """Return whether the history allows this number to equal the given one."""
         return number == self.reported if self.exact else number > self.reported and number not in self.ruled_out
 
-    def is_not(self, number: int) -> "Number | None":
+    def is_not(self, number: int) -> Number | None:
         """Return a copy that rules out the given number, or None if this number is known to equal it."""
         if not self.may_be(number):
             return self
         return None if self.exact else self._replace(ruled_out=self.ruled_out | {number})
 
-    def next(self, output: object) -> "Number | None":
+    def next(self, output: object) -> Number | None:
         """Return the next number, which is `output` if that is an integer, and otherwise unknown.
 
         Return None if `output` is not higher than the last reported number.

@@ -38,7 +38,7 @@ class Entries:
 
     __slots__ = ("_children", "_parent", "far", "length", "value")
 
-    def __init__(self, parent: "Entries | None" = None, value: object = None) -> None:
+    def __init__(self, parent: Entries | None = None, value: object = None) -> None:
         self._parent = self if parent is None else parent
         self.value = value
         self.length: int = 0 if parent is None else parent.length + 1
@@ -46,7 +46,7 @@ class Entries:
         # The states that have one more value, by that value. This makes equal states the same object.
         self._children: dict[object, Entries] = {}
 
-    def append(self, value: object) -> "Entries":
+    def append(self, value: object) -> Entries:
         """Return the state that results from appending a value."""
         child = self._children.get(value)
         if child is None:
