@@ -29,10 +29,9 @@ jobs:
           persist-credentials: false
       - name: Let root use the runner's checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - uses: mamba-org/setup-micromamba@v3
+      - uses: actions/setup-node@v6
         with:
-          micromamba-binary-path: /usr/local/bin/micromamba
-          init-shell: none
+          node-version: 26
       - run: bash .ci/run --without-bare
 
   bare:
@@ -47,7 +46,7 @@ jobs:
           persist-credentials: false
       - name: Let root use the runner's checkout
         run: git config --global --add safe.directory "$GITHUB_WORKSPACE"
-      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends make python3-venv
+      - run: apt-get update -qq && apt-get install -y -qq --no-install-recommends make
       - run: bash .ci/bare
 
   containers:
@@ -58,4 +57,7 @@ jobs:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.15"
       - run: make containers

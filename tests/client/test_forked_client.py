@@ -11,7 +11,6 @@ from tests.client.client_calls import ASK
 from tests.helpers.forked_calls import REFUSED, in_a_fork
 
 pytest_plugins = ["redpaxos.simulation.pytest_plugin"]
-pytestmark = pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
 
 
 @pytest.mark.parametrize("ask", ASK.values(), ids=ASK)

@@ -16,15 +16,8 @@ from pathlib import Path
 from tests.helpers.releases import COMMIT, ROOT
 from tests.helpers.servers import find_server
 
-_FROM_NPM = Path(__file__).resolve().parents[2] / "build/node/node_modules"
-NODE_PATH = os.environ.get("NODE_PATH", "/usr/share/nodejs") + os.pathsep + str(_FROM_NPM)
-"""Where Node.js finds packages: by default where Debian puts them, and where .ci/run puts those from npm."""
-
-
-def find_uwsgi() -> str | None:
-    """Return a uWSGI that has this version of Python: one that pip has built for it, or Debian's."""
-    major, minor = sys.version_info[:2]
-    return shutil.which("uwsgi", path=Path(sys.executable).parent) or shutil.which(f"uwsgi_python{major}{minor}")
+NODE_PATH = os.environ.get("NODE_PATH", str(ROOT / "build/node/node_modules"))
+"""Where Node.js finds packages: by default where .ci/run installs them."""
 
 
 def find_postgresql() -> Path | None:
@@ -60,7 +53,6 @@ ABILITIES: dict[str, Callable[[], bool]] = {
     # A source archive and a shallow clone lack the commit.
     "previous release": lambda: _succeeds("git", "-C", str(ROOT), "cat-file", "-e", COMMIT),
     "PostgreSQL": lambda: find_postgresql() is not None,
-    "uWSGI": lambda: find_uwsgi() is not None,
     # The server in the wheel is built without it.
     "redis-server with TLS": lambda: b"SSL_CTX_new" in Path(find_server()).read_bytes(),
 }

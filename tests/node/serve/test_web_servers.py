@@ -17,7 +17,7 @@ import pytest
 
 import redpaxos
 from tests.helpers.cluster import eventually
-from tests.helpers.needs import find_uwsgi
+from tests.helpers.releases import ROOT
 from tests.helpers.servers import free_port
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
@@ -88,16 +88,12 @@ class Row(NamedTuple):
     loads_new_code: bool = True
 
 
-def with_uwsgi(row, id):
-    return pytest.param(row, id=id, marks=pytest.mark.needs("uWSGI"))
-
-
 TABLE = [
     pytest.param(Row(f"{GUNICORN} --workers=2", WSGI, 3), id="gunicorn"),
     pytest.param(Row(f"{GUNICORN} --preload", WSGI, 6, loads_new_code=False), id="gunicorn --preload"),
     pytest.param(Row(f"{UVICORN} --workers=2", FASTAPI, 3), id="uvicorn"),
-    with_uwsgi(Row(f"{UWSGI_MASTER} --processes=2 --lazy-apps", WSGI, 3), id="uWSGI --lazy-apps"),
-    with_uwsgi(Row(UWSGI_MASTER, AFTER_FORK, 3), id="uWSGI, after each fork"),
+    pytest.param(Row(f"{UWSGI_MASTER} --processes=2 --lazy-apps", WSGI, 3), id="uWSGI --lazy-apps"),
+    pytest.param(Row(UWSGI_MASTER, AFTER_FORK, 3), id="uWSGI, after each fork"),
     pytest.param(Row("{python} shop.py", FLASK, 1, reload=None), id="Flask's reloader"),
 ]
 
@@ -117,9 +113,12 @@ class Shop:
     @contextmanager
     def served(self, command):
         """Run a server, whose output goes to the file `output`."""
-        words = [word.format(python=sys.executable, uwsgi=find_uwsgi(), port=self.port) for word in command.split()]
-        # Debian's uWSGI does not know the tests' environment.
-        paths = os.pathsep.join((str(Path(redpaxos.__file__).parents[1]), sysconfig.get_path("purelib")))
+        words = [
+            word.format(python=sys.executable, uwsgi=Path(sysconfig.get_path("scripts"), "pyuwsgi"), port=self.port)
+            for word in command.split()
+        ]
+        # uWSGI reloads by executing the interpreter's real path, which is outside the virtual environment.
+        paths = os.pathsep.join((str(ROOT), sysconfig.get_path("purelib")))
         environment = os.environ | {"PORT": str(self.port), "PYTHONPATH": paths}
         with Path("output").open("w") as output:
             server = subprocess.Popen(
@@ -229,7 +228,6 @@ def has_flask_restarted():
     return "Restarting with" in later_output
 
 
-@pytest.mark.needs("uWSGI")
 @pytest.mark.parametrize("options", ["--master", "--master --py-call-uwsgi-fork-hooks", "--processes=2"])
 def test_under_uwsgis_default_forking_serve_names_the_option_to_set(shop, options):
     shop.deploy(WSGI, "first")

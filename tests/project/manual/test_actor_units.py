@@ -5,6 +5,7 @@ import shutil
 import urllib.request
 from contextlib import ExitStack
 from ipaddress import ip_address
+from urllib.error import HTTPError
 
 import pytest
 from cryptography.x509 import IPAddress
@@ -39,6 +40,9 @@ def is_ready(port):
     try:
         with urllib.request.urlopen(f"http://127.0.0.1:{port}/ready", timeout=SECONDS):
             return True
+    except HTTPError as error:
+        error.close()
+        return False
     except OSError:
         return False
 
