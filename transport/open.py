@@ -11,12 +11,11 @@ from redpaxos.transport.base import ServerTransport
 from redpaxos.transport.credentials import WithLogin
 from redpaxos.transport.plugins.loading import Plugin, find_plugin
 from redpaxos.transport.plugins.supervised import PluginTransport
+lazy from redpaxos.transport.redis.address import Address
 
 if TYPE_CHECKING:
     from redis import Redis, RedisCluster
     from valkey import Valkey, ValkeyCluster
-
-    from redpaxos.transport.redis.address import Address
 
 type Server = str | Redis | RedisCluster | Valkey | ValkeyCluster
 type Servers = Server | Sequence[Server] | WithLogin

@@ -7,15 +7,12 @@ import time
 from collections.abc import Callable, Generator
 from datetime import timedelta
 from functools import partial
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 from redpaxos.client import Client
 from redpaxos.errors import NodeFailedError, NotAwaitedError
 from redpaxos.support.durations import to_seconds
-
-if TYPE_CHECKING:
-    from redpaxos import node
-
+lazy from redpaxos import node
 
 _POLL_SECONDS = 0.05
 """How often wait() checks whether the node has stopped."""

@@ -130,3 +130,10 @@ def test_the_site_builds_without_a_warning(tmp_path):
     overview = (tmp_path / "docs" / "reference.html").read_text(encoding="utf-8")
     assert 'href="../source/redpaxos/admin/status.py.html"' in overview
     assert (tmp_path / "source" / "redpaxos" / "admin" / "status.py.html").exists()
+
+
+def test_every_signature_can_be_inspected():
+    """Frameworks call inspect.signature(), which fails on a name that is imported only for type checkers."""
+    callables = {path: getattr(member, "fget", member) for path, member in (NAMES | METHODS).items()}
+    signatures = {path: inspect.signature(each) for path, each in callables.items() if inspect.isfunction(each)}
+    assert signatures["redpaxos.connect"].return_annotation is redpaxos.Client
