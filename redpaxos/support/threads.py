@@ -18,6 +18,7 @@ OWN_FLAG = "is_of_redpaxos"
 """The attribute that distinguishes the library's threads from a program's threads, which may have any name."""
 
 _SCHEDULERS = ("gevent", "eventlet")
+_TOOL_COUNT = 6  # The number of tool ids in sys.monitoring.
 _greenlets: set[Any] = set()  # The running threads that are greenlets.
 
 
@@ -82,8 +83,8 @@ def _suspend(inherited: Any) -> None:
     """Interrupt a greenlet's wait, and suspend it permanently as soon as the exception leaves the scheduler's code.
 
     The scheduler, gevent or eventlet, then stops watching the greenlet's sockets and timers. But no `finally` block in
-    the library or in a leader's work runs, so nothing is closed or unlocked. This uses a trace function, because
-    nothing else can run between an exception and its handlers.
+    the library or in a leader's work runs, so nothing is closed or unlocked. This uses sys.monitoring, because
+    nothing else can run between an exception and its handlers. sys.settrace() can crash a suspended greenlet.
     """
     import greenlet
 
@@ -100,20 +101,28 @@ def _suspend(inherited: Any) -> None:
                 greenlet.greenlet.switch(successor)
             successor = inherited.parent
 
-    # The loop below lets every frame outside the scheduler call stay_away() as soon as it runs again.
+    def on_event(*_: object) -> None:
+        if greenlet.getcurrent() is inherited:
+            sys.call_tracing(stay_away, ())
+
     frame: FrameType | None = inherited.gr_frame
     if frame is None:  # This is the forking greenlet.
         return
+    monitoring = sys.monitoring
+    events = monitoring.events
+    tool = next(number for number in range(_TOOL_COUNT) if monitoring.get_tool(number) is None)
+    monitoring.use_tool_id(tool, "redpaxos")
+    monitoring.register_callback(tool, events.RAISE, on_event)
+    monitoring.register_callback(tool, events.LINE, on_event)
+    # Every frame outside the scheduler calls stay_away() as soon as it runs again.
     while frame is not None:
         if frame.f_globals.get("__name__", "").partition(".")[0] not in _SCHEDULERS:
-            frame.f_trace = lambda *_: sys.call_tracing(stay_away, ())
+            monitoring.set_local_events(tool, frame.f_code, events.RAISE | events.LINE)
         frame = frame.f_back
-    tracer = sys.gettrace()
-    sys.settrace(lambda *_: None)  # The trace functions of frames run only while the thread has one.
-    # The exception wakes the greenlet, and the first trace function sends it back here.
+    # The exception wakes the greenlet, and the first event sends it back here.
     with suppress(greenlet.error):  # It belongs to a real thread, which did not survive the fork.
         greenlet.greenlet.throw(inherited)
-    sys.settrace(tracer)
+    monitoring.free_tool_id(tool)
 
 
 if hasattr(os, "register_at_fork"):
