@@ -204,6 +204,10 @@ async def run_in_greenlet[T](function: Callable[[], T]) -> T:
         holding = worker.context.get(ACQUIRING)
         if holding is not None:
             holding.give_up()
+        # After Ctrl-C between two steps, the function still waits. The garbage collector would end it too late, when
+        # its objects have already been cleared.
+        if worker and worker.adopt():
+            worker.throw()
         raise
 
 
