@@ -3,13 +3,15 @@
 A proxy speaks TLS for the server, or the server does so itself.
 """
 
-from contextlib import contextmanager
+import socket
+from contextlib import closing, contextmanager
 from ipaddress import ip_address
 
 import pytest
 from cryptography.x509 import DNSName, IPAddress
 
 from redpaxos.transport.base import TransportDownError
+from redpaxos.transport.redis.link import Stream
 from redpaxos.transport.redis.login import connect_to_publish
 from redpaxos.transport.redis.urls import parse_url
 from tests.helpers.inbox import Inbox, wait_until
@@ -132,3 +134,16 @@ def test_the_error_names_the_scheme_that_fits_the_port(redis_server, tls_port, l
     assert why_not(f"rediss://{login}127.0.0.1:{redis_server.port}").endswith(
         "; if it does not speak TLS, use redis://"
     )
+
+
+def test_a_broken_pipe_breaks_no_other_connection_of_its_thread(files, tls_port):
+    address = parse_url(f"rediss://127.0.0.1:{tls_port}?ssl_ca_certs={files}/here.pem")
+    with (
+        closing(Stream(connect_to_publish(address, b"x"))) as broken,
+        closing(Stream(connect_to_publish(address, b"x"))) as healthy,
+    ):
+        with socket.fromfd(broken.descriptor, socket.AF_INET, socket.SOCK_STREAM) as plain:
+            plain.shutdown(socket.SHUT_WR)
+        broken.send(b"PING\r\n")
+        assert broken.problem.startswith("the connection broke")
+        assert (healthy.receive(bytearray(100)), healthy.problem) == (0, "")
