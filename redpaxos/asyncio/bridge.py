@@ -238,10 +238,13 @@ class AsyncItems[T](AsyncGenerator[T]):
 
     def __init__(self, begin: Callable[[], Iterator[T]]) -> None:
         self._items = _lazily(begin)
-        # If this object is dropped, greenlet raises GreenletExit in the stepper.
         self._stepper: _Stepper | None = None
         self._found: Any = None  # What the last switch to the stepper has returned.
         self._is_running = False
+
+    def __del__(self) -> None:
+        """Drop the stepper, which raises GreenletExit in it, before the garbage collector closes its generators."""
+        self._stepper = None
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:

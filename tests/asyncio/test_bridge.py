@@ -1,13 +1,14 @@
 """An async iteration reuses its greenlet, and leaves none behind on a thread that ends."""
 
 import asyncio
+import gc
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from greenlet import getcurrent
 
 from redpaxos.asyncio import bridge
-from redpaxos.asyncio.bridge import _take_steps
+from redpaxos.asyncio.bridge import AsyncItems, _take_steps
 from redpaxos.rpc.futures import Reply, wait_for
 
 
@@ -55,3 +56,22 @@ def test_a_task_that_pauses_between_items_misses_none(run):
         return [await asyncio.sleep(0, number) async for number, _ in items]
 
     assert run(main()) == list(range(100))
+
+
+def test_a_waiting_iteration_in_a_reference_cycle_is_closed_without_errors():
+    def items():
+        try:
+            yield wait_for(Reply(), 100)
+        finally:
+            closed.append(True)
+
+    async def abandon():
+        cycle = [AsyncItems(items)]
+        cycle.append(cycle)
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(anext(cycle[0]), 0.01)
+
+    closed = []
+    asyncio.run(abandon())
+    gc.collect()  # pytest fails the test if a finalizer raises.
+    assert closed == [True]
