@@ -217,11 +217,7 @@ def has_reloaded(output):
 
 
 def has_flask_restarted():
-    """Return whether the process with the former code has exited.
-
-    That process must get no request while it exits. A request starts a thread, and an early Python 3.11 can crash if a
-    thread starts during its shutdown, even without redpaxos.
-    """
+    """Return whether the process with the former code has exited."""
     _, detection, later_output = Path("output").read_text().partition("Detected change")
     if not detection:
         os.utime("shop.py")  # The reloader may have begun to watch only after the change.
