@@ -4,10 +4,12 @@ A proxy speaks TLS for the server, or the server does so itself.
 """
 
 import socket
+import subprocess
 from contextlib import closing, contextmanager
 from ipaddress import ip_address
 
 import pytest
+import redis
 from cryptography.x509 import DNSName, IPAddress
 
 from redpaxos.transport.base import TransportDownError
@@ -147,3 +149,16 @@ def test_a_broken_pipe_breaks_no_other_connection_of_its_thread(files, tls_port)
         broken.send(b"PING\r\n")
         assert broken.problem.startswith("the connection broke")
         assert (healthy.receive(bytearray(100)), healthy.problem) == (0, "")
+
+
+@pytest.mark.needs("openssl")
+def test_a_ca_without_key_usage_is_refused_with_advice_that_works(files, start):
+    request = "openssl req -x509 -newkey rsa:2048 -nodes -subj /CN={0} -keyout {0}.key -out {0}.pem"
+    signed = "-CA lax.pem -CAkey lax.key -addext subjectAltName=IP:127.0.0.1 -addext basicConstraints=CA:FALSE"
+    for command in (request.format("lax"), f"{request.format('signed')} {signed}"):
+        subprocess.run(command.split(), cwd=files, capture_output=True, check=True)
+    with start("signed") as port:
+        url = f"rediss://127.0.0.1:{port}?ssl_ca_certs={files}/lax.pem"
+        _, option = why_not(url).split("rediss://…?")
+        if redis.VERSION >= (7,):
+            connect_to_publish(parse_url(f"{url}&{option}"), b"").disconnect()
