@@ -190,7 +190,9 @@ class History:
         last = failed[0]
         is_next = last.attempt < call.attempt <= last.attempt + len(calls) - calls.index(last)
         self._require(is_next, "attempts", f"{revision} has attempt {call.attempt} after {last.attempt}")
-        if self._options.dead_letter is None or not self._is_last(last):
+        # A hang parks an entry that has attempts left, and each retry of a parked entry is its last attempt.
+        has_hung = any(self._is_overdue(each) and each.ended > since - RECENT_SECONDS for each in calls)
+        if self._options.dead_letter is None or not (has_hung or self._is_last(last)):
             pause_seconds = inf if isinstance(last.error, GiveUp) else getattr(last.error, "after", 0.0)
             self._require(now >= last.ended + pause_seconds, "attempts", f"{revision} ignores {last.error!r}")
 

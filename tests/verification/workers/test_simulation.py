@@ -36,6 +36,10 @@ def test_a_skip_outlasts_two_workers_that_die_between_their_keys_and_their_shard
     check([7002264, 7007073])
 
 
+def test_a_new_owner_repeats_the_call_for_a_dead_letter_that_is_due_after_a_hang():
+    check([563339938])
+
+
 @pytest.mark.slow
 @pytest.mark.timeout(300)
 def test_many_seeds_obey_the_rules():
