@@ -135,8 +135,9 @@ def test_a_hung_disk_is_named_and_its_node_still_counts_as_the_leader(cluster, t
         assert not query(f'redpaxos_frames_lost_total{{instance="{leader}"}}')
         assert ask(cluster, leader, "/live")[0] == 503
         (tmp_path / f"{leader}.hangs").rename(tmp_path / f"{leader}.blocks")
-        eventually(lambda: ("NodeStalled", leader) in firing(query))
-        assert ("DiskStalled", leader) not in firing(query)
+        # Both can fire for one evaluation, if a scrape arrives between their rules.
+        stalls = {("NodeStalled", leader), ("DiskStalled", leader)}
+        eventually(lambda: firing(query) & stalls == {("NodeStalled", leader)})
 
 
 @pytest.mark.needs("prometheus")
