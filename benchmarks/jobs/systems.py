@@ -75,6 +75,13 @@ def running(open_system: OpenSystem) -> Iterator[JobSystem]:
 
 
 @contextmanager
+def _synced_redis(directory: Path) -> Iterator[RedisServer]:
+    with RedisServer(*_SYNCED, "--dir", str(directory)) as server:
+        yield server
+        server.stop()  # After a kill, the child that rewrites its file would keep writing to the directory.
+
+
+@contextmanager
 def _redpaxos_system(directory: Path, name: str, layout: str) -> Iterator[JobSystem]:
     worker = ["redpaxos", "consumer", "run", "kitchen", "--handler", f"{_WORKERS}.actor:Kitchen"]
 
@@ -110,7 +117,7 @@ def streams_system(directory: Path) -> Iterator[JobSystem]:
             pipeline.xadd("orders", {"order": encode(order)})
         pipeline.execute()
 
-    with RedisServer(*_SYNCED, "--dir", str(directory)) as server, redis.Redis.from_url(server.url) as client:
+    with _synced_redis(directory) as server, redis.Redis.from_url(server.url) as client:
         client.xgroup_create("orders", "kitchen", mkstream=True)
         product, number = server_version(server).split()
         name = f"{product} Streams {short_version(number)}"
@@ -131,7 +138,7 @@ def dramatiq_system(directory: Path) -> Iterator[JobSystem]:
         list(each_of(broker.enqueue, messages))
 
     with (
-        RedisServer(*_SYNCED, "--dir", str(directory)) as server,
+        _synced_redis(directory) as server,
         redis.Redis.from_url(server.url) as client,
         ThreadPoolExecutor(_DRAMATIQ_PUBLISHER_COUNT) as pool,
     ):
