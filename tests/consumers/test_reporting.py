@@ -49,6 +49,38 @@ def test_the_first_failure_is_logged_with_its_traceback_and_whole_message(worker
     assert any(record.exc_info for record in caplog.records) == (not control)
 
 
+def test_a_new_worker_logs_the_traceback_of_an_entry_that_an_earlier_worker_has_parked(workers, caplog):
+    def deploy_a_bad_fix(entry):
+        raise ValueError("declined")
+
+    workers.append(1)
+    workers.drain(failing(1), attempts=1)
+    workers.drain(deploy_a_bad_fix, attempts=1)
+    assert [caplog.text.count(text) for text in ("attempt 2 failed", "in deploy_a_bad_fix")] == [1, 1]
+
+
+def test_a_retry_has_a_traceback_only_if_it_fails_in_a_new_place(workers, caplog):
+    def connect(entry):
+        raise ValueError(f"refused {entry.attempt} times")
+
+    def insert(entry):
+        raise ValueError("no such column")
+
+    workers.append(1)
+    workers.drain(lambda entry: (connect if entry.attempt < 3 else insert)(entry), attempts=4)
+    assert [caplog.text.count(text) for text in ("attempt 4 failed", "in connect\n", "in insert\n")] == [1, 1, 1]
+
+
+def test_a_new_worker_logs_the_traceback_of_a_dead_letter_that_fails_for_a_parked_entry(workers, caplog):
+    def bury(entry, error):
+        raise KeyError("no such table")
+
+    workers.append(1)
+    workers.drain(failing(1), attempts=1)
+    workers.drain(failing(1), attempts=1, dead_letter=bury)
+    assert caplog.text.count("in bury\n") == 1
+
+
 @pytest.mark.parametrize("is_async", [False, True])
 def test_the_error_that_ends_a_following_worker_is_logged(workers, client, caplog, is_async):
     workers.drain()
