@@ -1,5 +1,5 @@
 # The image of one redpaxos command line: a node, a gateway, or any other subcommand.
-# The extra `asyncio` runs a worker's async handlers, and `server` is the gateway's embedded Redis.
+# The extra `asyncio` is for handlers that use `redpaxos.asyncio`, and `server` is the gateway's embedded Redis.
 #
 #   docker build -f docker/Dockerfile -t redpaxos .
 #
