@@ -15,7 +15,7 @@ from contextlib import suppress
 from contextvars import copy_context
 from functools import partial, wraps
 from types import AsyncGeneratorType, MethodType
-from typing import Any, Concatenate, NoReturn, cast
+from typing import Any, ClassVar, Concatenate, NoReturn, cast
 from weakref import WeakKeyDictionary, ref
 
 from redpaxos.rpc.reprs import repr_of
@@ -111,6 +111,10 @@ class _Worker(greenlet):
     greenlet: an eager task starts on its creator's greenlet.
     """
 
+    # The workers that wait, which must not become garbage together with their tasks. On another thread, the garbage
+    # collector cannot end a greenlet, and would try to close the generators that are running in it.
+    waiting: ClassVar[set[_Worker]] = set()
+
     def __init__(self, function: Callable[[], object]) -> None:
         super().__init__(function)
         self.context = copy_context()
@@ -189,6 +193,7 @@ async def run_in_greenlet[T](function: Callable[[], T]) -> T:
     try:
         found = worker.switch()
         while not worker.dead:
+            worker.waiting.add(worker)
             try:
                 await _settled(*found)
             except BaseException as error:  # The task is cancelled, or its coroutine is closed.
@@ -198,8 +203,10 @@ async def run_in_greenlet[T](function: Callable[[], T]) -> T:
             else:
                 worker.parent = getcurrent()
                 found = worker.switch()
+        worker.waiting.discard(worker)  # Not in a `finally`, where Ctrl-C would skip the release below.
         return cast(T, found)
     except BaseException:
+        worker.waiting.discard(worker)
         # The caller will never get a lock that the function had begun to acquire, so nothing else would release it.
         holding = worker.context.get(ACQUIRING)
         if holding is not None:
@@ -243,8 +250,7 @@ class AsyncItems[T](AsyncGenerator[T]):
         self._is_running = False
 
     def __del__(self) -> None:
-        """Drop the stepper, which raises GreenletExit in it, before the garbage collector closes its generators."""
-        self._stepper = None
+        self._drop_stepper()
 
     @property  # type: ignore[misc]
     def __class__(self) -> type:
@@ -262,7 +268,9 @@ class AsyncItems[T](AsyncGenerator[T]):
                 self._stepper.items = self._items
                 self._found = self._stepper.switch()
             while self._stepper.is_waiting:
+                self._stepper.waiting.add(self._stepper)
                 await _settled(*self._found)
+                self._stepper.waiting.discard(self._stepper)
                 self._stepper.parent = getcurrent()
                 self._found = self._stepper.switch()
             self._stepper.gr_context = None  # A context variable may refer to this iteration.
@@ -292,9 +300,15 @@ class AsyncItems[T](AsyncGenerator[T]):
     async def athrow(self, kind: Any, error: Any = None, traceback: object = None) -> NoReturn:
         """End the iteration, and raise the exception. aclose() calls this."""
         self._check_idle()
-        self._stepper = None
+        self._drop_stepper()
         self._items = _lazily(lambda: iter(()))
         raise kind if error is None else error
+
+    def _drop_stepper(self) -> None:
+        """Drop the stepper, which raises GreenletExit in it."""
+        if self._stepper is not None:
+            self._stepper.waiting.discard(self._stepper)
+            self._stepper = None
 
     def _check_idle(self) -> None:
         if self._is_running:

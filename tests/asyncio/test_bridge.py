@@ -8,7 +8,7 @@ import pytest
 from greenlet import getcurrent
 
 from redpaxos.asyncio import bridge
-from redpaxos.asyncio.bridge import AsyncItems, _take_steps
+from redpaxos.asyncio.bridge import AsyncItems, _take_steps, run_in_greenlet
 from redpaxos.rpc.futures import Reply, wait_for
 
 
@@ -74,4 +74,27 @@ def test_a_waiting_iteration_in_a_reference_cycle_is_closed_without_errors():
     closed = []
     asyncio.run(abandon())
     gc.collect()  # pytest fails the test if a finalizer raises.
+    assert closed == [True]
+
+
+@pytest.mark.parametrize("is_iteration", [False, True])
+def test_another_thread_collects_a_task_that_waits_inside_a_generator_without_errors(is_iteration):
+    def items():
+        try:
+            yield wait_for(Reply(), 100)
+        finally:
+            closed.append(True)
+
+    async def wait():
+        await (anext(AsyncItems(items)) if is_iteration else run_in_greenlet(lambda: [each + 1 for each in items()]))
+
+    closed = []
+    loop = asyncio.new_event_loop()
+    loop.set_exception_handler(lambda *_: None)  # It would report the task.
+    loop.create_task(wait())  # noqa: RUF006 - the task is to be collected.
+    loop.run_until_complete(asyncio.sleep(0))
+    loop.close()
+    with ThreadPoolExecutor(1) as pool:
+        pool.submit(gc.collect).result()  # pytest fails the test if a finalizer raises.
+    getcurrent()  # Here greenlet ends the greenlets that other threads have dropped.
     assert closed == [True]
