@@ -4,4 +4,4 @@ It ends in `.dev0` until it is finished. The build reads this file. Formats have
 not every version raises (paxos/storage/formats.py).
 """
 
-__version__ = "0.15.0"
+__version__ = "0.16.0.dev0"

@@ -20,7 +20,7 @@ from redpaxos.rpc import thread
 from redpaxos.rpc.futures import wait_for
 from tests.helpers import hypothesis_profiles  # noqa: F401 - the import selects the profile.
 from tests.helpers.needs import is_there
-from tests.helpers.releases import Release
+from tests.helpers.releases import COMMIT_OF_14, Release
 from tests.helpers.servers import UNMARKED, RedisServer
 from tests.helpers.stores import shrink_journals
 from tests.helpers.threads import ThreadWatch, watching_threads
@@ -213,3 +213,9 @@ def redis_server() -> Iterator[RedisServer]:
 def previous_release(tmp_path_factory: pytest.TempPathFactory) -> Release:
     """The previous release, to run as nodes and clients; see tests/helpers/releases.py."""
     return Release(tmp_path_factory.mktemp("previous-release"))
+
+
+@pytest.fixture(scope="session")
+def release_14(tmp_path_factory: pytest.TempPathFactory) -> Release:
+    """Version 0.14.0, for the tests of data that later versions no longer write."""
+    return Release(tmp_path_factory.mktemp("release-14"), COMMIT_OF_14)

@@ -21,12 +21,7 @@ PROGRAMS = (
     "tests/project/examples",
 )
 # The tests of behaviour that the changelog lists as changed.
-CHANGED = (
-    # The nodes refuse a reused id, so these programs fail with the nodes' message instead of their own.
-    "tests/project/examples/test_programs.py::test_javascript_retries_until_the_nodes_respond_and_appends_once",
-    "tests/project/examples/test_publisher_and_consumer.py::test_changed_input_is_refused",
-    "tests/project/examples/test_publisher_and_consumer.py::test_numbers_keep_every_digit",
-)
+CHANGED: tuple[str, ...] = ()
 
 
 def main(tests: list[str], tree: Path) -> int | str:

@@ -1,4 +1,4 @@
-"""The previous release stored a class that now needs annotations. With them, the state opens with the same fields."""
+"""Version 0.14 stored a class that now needs annotations. With them, the state opens with the same fields."""
 
 import pytest
 
@@ -74,12 +74,12 @@ def files_of(directory):
 
 
 def test_a_refusal_changes_no_file_and_both_releases_take_turns_on_the_state(
-    redis_server, tmp_path, previous_release, monkeypatch
+    redis_server, tmp_path, release_14, monkeypatch
 ):
     monkeypatch.chdir(tmp_path)
     write_class(tmp_path, is_annotated=False)
     with Cluster(redis_server, tmp_path, forks=False) as cluster, cluster.client() as client:
-        cluster.start(options=OPTIONS, release=previous_release)
+        cluster.start(options=OPTIONS, release=release_14)
         shop = client.machine("shop").proxy(Shop, timeout=60)
         shop.add(0)
         constants, sizes = shop.show()

@@ -126,15 +126,13 @@ def test_the_previous_release_reopens_every_directory_while_the_cluster_version_
         assert not cluster.ended()
 
 
-def test_a_node_of_this_release_raises_a_cluster_that_the_previous_one_runs_at_an_old_version(
-    redis_server, tmp_path, previous_release
-):
-    """Only n3 holds the version back. n2 stays on the previous release, follows n1 to the new version, and leads."""
+def test_a_node_of_this_release_raises_a_cluster_that_0_14_runs_at_an_old_version(redis_server, tmp_path, release_14):
+    """Only n3 holds the version back. n2 stays on 0.14, follows n1 to the new version, and leads."""
     with Cluster(redis_server, tmp_path, name="held") as cluster, cluster.client() as client:
-        cluster.start("n1", "n2", release=previous_release)
+        cluster.start("n1", "n2", release=release_14)
         (held := tmp_path / "held.toml").write_text("[settings]\nmax_cluster_version = 9\n")
-        cluster.start("n3", release=previous_release, options=("--config", str(held)))
-        with previous_release.client(cluster) as old:
+        cluster.start("n3", release=release_14, options=("--config", str(held)))
+        with release_14.client(cluster) as old:
             assert old("client.propose('tea', stream='order/1', timeout=60).version") == 1
             old("client.kv.put('colour', 'blue', timeout=60).revision")
             await_cluster_version(client, 9)

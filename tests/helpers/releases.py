@@ -1,6 +1,6 @@
 """The previous release, taken from git, as nodes and as clients.
 
-A test that uses the fixture `previous_release` declares `@pytest.mark.needs("previous release")`.
+A test that uses the fixture `previous_release` or `release_14` declares `@pytest.mark.needs("previous release")`.
 
     cluster.start("n1", release=previous_release)
     with previous_release.client(cluster) as old:
@@ -20,8 +20,10 @@ from typing import TYPE_CHECKING, Any
 if TYPE_CHECKING:
     from tests.helpers.cluster import Cluster
 
-VERSION = "0.14.0"
-COMMIT = "b9a19dcfa5c590dd29e9881381a4c6cfa819f11c"
+VERSION = "0.15.0"
+COMMIT = "ff16c9d60fa78dff66017cadc8e3e7431529e62b"
+COMMIT_OF_14 = "b9a19dcfa5c590dd29e9881381a4c6cfa819f11c"
+"""0.14.0, the last version with the former worker and with cluster versions below 0.12. It is an ancestor of COMMIT."""
 
 MINOR = int(VERSION.split(".")[1])
 ROOT = Path(__file__).resolve().parents[2]
@@ -50,9 +52,9 @@ with redpaxos.connect(url, cluster=cluster) as client:
 """
 
 
-def extract(into: Path, *pathspecs: str) -> None:
-    """Extract these files of the previous release, or all of them, into an existing directory."""
-    archive = subprocess.check_output(["git", "archive", COMMIT, *pathspecs], cwd=ROOT)
+def extract(into: Path, *pathspecs: str, commit: str = COMMIT) -> None:
+    """Extract these files of a release, or all of them, into an existing directory."""
+    archive = subprocess.check_output(["git", "archive", commit, *pathspecs], cwd=ROOT)
     subprocess.run(["tar", "-xf", "-", "-C", into], input=archive, check=True)
 
 
@@ -82,10 +84,10 @@ class OldClient:
 
 
 class Release:
-    """The previous release, unpacked where nothing else finds it. It uses the libraries of this environment."""
+    """An earlier release, unpacked where nothing else finds it. It uses the libraries of this environment."""
 
-    def __init__(self, directory: Path) -> None:
-        extract(directory, *PACKAGE)
+    def __init__(self, directory: Path, commit: str = COMMIT) -> None:
+        extract(directory, *PACKAGE, commit=commit)
         self._directory = directory
         # What to put before a command. Without PYTHONSAFEPATH the present directory would come first, and in it this
         # release.

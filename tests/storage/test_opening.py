@@ -129,8 +129,8 @@ def test_the_format_of_a_later_version_is_refused(open_store: OpenStore, tmp_pat
     open_store().close()
     with (tmp_path / "acceptor.sqlite3").open("r+b") as file:
         file.seek(63)
-        file.write(b"\x29")
-    with pytest.raises(StoreMismatchError, match=r"has format 41: redpaxos 0\.16 wrote it, and this is 0\.15"):
+        file.write(b"\x2b")
+    with pytest.raises(StoreMismatchError, match=r"has format 43: redpaxos 0\.17 wrote it, and this is 0\.16"):
         open_store()
 
 
