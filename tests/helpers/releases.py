@@ -27,7 +27,7 @@ COMMIT_OF_14 = "b9a19dcfa5c590dd29e9881381a4c6cfa819f11c"
 
 MINOR = int(VERSION.split(".")[1])
 ROOT = Path(__file__).resolve().parents[2]
-PACKAGE = ("redpaxos", "paxos", "actors", "transport")
+PACKAGE = ("redpaxos", "actors", "transport")
 
 # Runs each line of its input, and answers with the value of the last expression or with the error.
 _INTERPRETER = """
@@ -87,7 +87,8 @@ class Release:
     """An earlier release, unpacked where nothing else finds it. It uses the libraries of this environment."""
 
     def __init__(self, directory: Path, commit: str = COMMIT) -> None:
-        extract(directory, *PACKAGE, commit=commit)
+        linked = ("paxos",) if commit == COMMIT_OF_14 else ()  # That folder was still outside the package.
+        extract(directory, *PACKAGE, *linked, commit=commit)
         self._directory = directory
         # What to put before a command. Without PYTHONSAFEPATH the present directory would come first, and in it this
         # release.
