@@ -33,7 +33,17 @@ groups:
         expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) > 0
         for: 5m
         labels: {severity: critical}
-        annotations: {summary: "Old votes are deleted, and too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner on a lasting disk, and replace no node until it is ready. If no node has one, only an old disk or a backup helps: run `redpaxos status`."}
+        annotations: {summary: "Old votes are deleted, and too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner on another lasting disk, and replace no node until it is ready. If no node has one, only an old disk or a backup helps: run `redpaxos status`."}
+      - alert: RedpaxosCopiesShareDisk
+        expr: redpaxos_warning{kind="copies_share_disk"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "The copy at {{ $labels.instance }} shares its disk with another, which leaves too few. Start a proposer or learner on another disk, and replace no node until it is ready. `redpaxos status` says whether old votes are already deleted."}
+      - alert: RedpaxosMembersShareDisk
+        expr: redpaxos_warning{kind="members_share_disk"} == 1
+        for: 5m
+        labels: {severity: critical}
+        annotations: {summary: "The member at {{ $labels.instance }} shares its disk with another, so the loss of that disk may lose acknowledged writes. Move one of them to a disk of its own with `redpaxos member replace`."}
       - alert: RedpaxosReplicaAbsent
         expr: max by (job, replica) (redpaxos_replica_expected) unless max by (job, replica) (redpaxos_replica_running)
         for: 10m
@@ -43,7 +53,7 @@ groups:
         expr: sum by (job) (redpaxos_complete_copies) < max by (job) (redpaxos_needed_copies) and max by (job) (redpaxos_deleted_slots) == 0
         for: 10m
         labels: {severity: warning}
-        annotations: {summary: "The acceptors' disks grow, because too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner on a lasting disk."}
+        annotations: {summary: "The acceptors' disks grow, because too few nodes hold a complete copy ({{ $value }}). Start a proposer or learner on another lasting disk."}
       - alert: RedpaxosRestoreUnfinished
         expr: min by (job) (redpaxos_half_restored) == 1
         for: 10m
@@ -125,7 +135,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "A delayed value is overdue by {{ $value | humanizeDuration }}. Check that the cluster commits writes, and see `redpaxos log delayed`."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|actor_slow|log_stalled|store_damaged|consumer_parked|consumer_blocked|worker_stuck|delays_overdue"} == 1
+        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|actor_slow|log_stalled|store_damaged|consumer_parked|consumer_blocked|worker_stuck|delays_overdue|copies_share_disk|members_share_disk"} == 1
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports the warning {{ $labels.kind }}. See its log for the remedy."}

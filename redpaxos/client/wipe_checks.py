@@ -4,6 +4,7 @@ A store of up to 4 MiB, as an acceptor's usually is after the cleaning, is rebui
 large write. So is any store of a cluster that tolerates no failure.
 """
 
+from redpaxos.paxos.disks import count_copies, only_disk
 from redpaxos.paxos.messages.wipes import store_of
 from redpaxos.paxos.quorum import Quorum, majority
 from redpaxos.rpc.wipe_polls import Replies, Store
@@ -38,15 +39,24 @@ def why_too_few_copies(replies: Replies) -> str:
     needs_disks = any(store.name == "acceptor" and not reply.is_in_memory for store, reply in replies.items())
     logs = {store.node: reply for store, reply in replies.items() if store.name == "log"}
     copies = {node for node, reply in logs.items() if not (needs_disks and reply.is_in_memory)}
-    # Members rely only on each other if enough of them may have a replica, even if those are absent.
-    unable = {store.node for store in replies} - copies
-    if quorum.members & logs.keys() and len(quorum.members - unable) >= quorum.copy_count:
+    disks = {store.node: reply.disk for store, reply in replies.items()}
+    cluster_disk = only_disk(quorum, disks, {store.node for store, reply in replies.items() if reply.is_in_memory})
+
+    def count(nodes: set[str]) -> int:
+        return count_copies([disks[node] for node in sorted(nodes)], cluster_disk) if needs_disks else len(nodes)
+
+    # Members rely only on each other if they may be enough copies. An absent one may have a replica on its own disk.
+    possible_count = count(copies & quorum.members) + len(quorum.members - disks.keys())
+    if quorum.members & logs.keys() and possible_count >= quorum.copy_count:
         copies &= quorum.members
-    if len(copies) >= quorum.copy_count:
+    if count(copies) >= quorum.copy_count:
         return ""
+    problem = f"the acceptors keep their votes until {quorum.copy_count} disks have the log"
+    if outdated := sorted(node for node, disk in disks.items() if disk is None):
+        return f"{problem}, and nodes before 0.16 name no disk: upgrade {', '.join(outdated)}"
     return (
-        f"the acceptors keep their votes until {quorum.copy_count} nodes have the log on disk, and only "
-        f"{len(copies)} can ({', '.join(sorted(copies)) or 'none'}): start a learner with a lasting data directory"
+        f"{problem}, and only {count(copies)} can ({', '.join(sorted(copies)) or 'none'}): "
+        "start a learner with a lasting data directory on another disk"
     )
 
 

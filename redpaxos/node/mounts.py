@@ -1,4 +1,4 @@
-"""Tell from a directory's mount whether its files last, and whether they are local. This works only on Linux."""
+"""Tell from a directory's mount whether its files last, and which file system has them. This works only on Linux."""
 
 import os
 import re
@@ -8,7 +8,7 @@ from typing import NamedTuple
 MOUNTS = Path("/proc/self/mountinfo")
 LASTING_MARK = ".redpaxos-lasting"
 """A file with this name declares that the directories in and below its own last, whatever their mount is."""
-_LINE = re.compile(r"^(\d+) (\d+) [^ ]+ ([^ ]+) ([^ ]+) .*? - ([^ ]+)", re.MULTILINE)
+_LINE = re.compile(r"^(\d+) (\d+) ([^ ]+) ([^ ]+) ([^ ]+) .*? - ([^ ]+) ([^ ]*)", re.MULTILINE)
 _IN_MEMORY = ("tmpfs", "ramfs")
 _LAYERED = ("overlay", "fuse.fuse-overlayfs", "aufs")
 _ON_LOCAL_DISK = ("ext2", "ext3", "ext4", "xfs", "btrfs", "zfs", "f2fs", "bcachefs")
@@ -18,10 +18,13 @@ _EMPTY_DIR = "/kubernetes.io~empty-dir/"
 class _Mount(NamedTuple):
     id: str = ""
     parent_id: str = ""
+    # The device number, which all mounts of one file system share.
+    number: str = ""
     # The mounted directory, as a path within its file system.
     root: str = ""
     place: str = ""
     kind: str = ""
+    source: str = ""
 
 
 def why_not_lasting(directory: Path) -> str:
@@ -39,6 +42,16 @@ def why_not_lasting(directory: Path) -> str:
 def is_local(directory: Path) -> bool:
     """Return whether the directory is known to be on a file system that only one host can mount at a time."""
     return _mount_of(directory).kind in (*_ON_LOCAL_DISK, *_IN_MEMORY, *_LAYERED)
+
+
+def file_system_of(directory: Path) -> str:
+    """Return a name that this machine's directories share if they are stored together, or "" if that is unknown."""
+    mount = _mount_of(directory)
+    if mount.kind in (*_IN_MEMORY, *_LAYERED):
+        # Each container has its own mount, but all are in the host's memory, or in the engine's directory.
+        return mount.kind
+    # Each dataset of a ZFS pool is a file system.
+    return mount.source.partition("/")[0] if mount.kind == "zfs" else mount.number
 
 
 def _is_marked(directory: Path, mount: _Mount) -> bool:

@@ -4,6 +4,7 @@ from collections.abc import Callable
 
 from msgspec import Struct, field
 
+from redpaxos.paxos.disks import UNKNOWN_DISK, Disk
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine
@@ -72,6 +73,8 @@ class NodeContext(Struct, frozen=True):
     cluster_id: ClusterId = field(default_factory=ClusterId)
     # Whether the event loop's store is lost when its process ends, or with the next deploy.
     is_in_memory: bool = False
+    # The disk that holds the event loop's store.
+    disk: Disk = UNKNOWN_DISK
     # The state machines that the cluster uses and this node lacks. If there are any, its replica stays without state.
     missing_machines: tuple[str, ...] = ()
     # If the cluster may have abandoned those machines, the slot after their last known call; otherwise 0.

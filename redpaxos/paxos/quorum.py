@@ -40,7 +40,7 @@ class Quorum(Struct, frozen=True):
 
     @property
     def copy_count(self) -> int:
-        """Return how many replicas must have a slot on disk before its votes are deleted.
+        """Return how many disks must have a replica with a slot before its votes are deleted.
 
         That is one more than may be lost, and at least two. A single member cannot survive a lost disk anyway.
         """

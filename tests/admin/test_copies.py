@@ -3,8 +3,13 @@
 import pytest
 
 from redpaxos.admin.health import Health
-from redpaxos.admin.replicas import complete_copies, copies_line, replica_warnings
-from tests.helpers.reports import MEMBERS, answer
+from redpaxos.admin.replicas import complete_replicas, copies_line, replica_warnings, sharing_warnings
+from tests.helpers.reports import MEMBERS, answer, answers
+
+
+def on(machine, *devices):
+    """Return the keys with which a node names its disk."""
+    return {"machine": machine, "disk": {"machine": machine, "devices": devices}}
 
 
 def cluster(*, deleted_slots=0, acceptors=None, proposer=None, learner=None):
@@ -14,9 +19,9 @@ def cluster(*, deleted_slots=0, acceptors=None, proposer=None, learner=None):
     leading = {"phase": "leading", "leader": "p1"}
     return Health(
         [
-            *(answer(name, **votes | (acceptors or {})) for name in MEMBERS),
-            answer("p1", "proposer", **replica | leading | (proposer or {})),
-            answer("l1", "learner", **replica | (learner or {})),
+            *(answer(name, **on(name) | votes | (acceptors or {})) for name in MEMBERS),
+            answer("p1", "proposer", **on("p1") | replica | leading | (proposer or {})),
+            answer("l1", "learner", **on("l1") | replica | (learner or {})),
         ]
     )
 
@@ -32,7 +37,7 @@ def test_a_replica_that_lacks_a_deleted_slot_is_not_ready_and_is_no_copy(lack):
     health = cluster(deleted_slots=50, learner=lack)
     assert health.why_not_ready("l1")
     assert health.why_unhealthy("l1")
-    assert complete_copies(health) == ["p1"]
+    assert complete_replicas(health) == ["p1"]
     (warning,) = replica_warnings(health)
     assert (warning.kind, "l1 is catching up" in warning.text) == ("replicas_few", True)
 
@@ -60,3 +65,46 @@ def test_acceptors_in_memory_and_an_empty_log_get_no_warning():
 
 def test_a_learner_that_has_never_heard_the_leader_fails_the_check():
     assert "receives nothing from the leader p1" in cluster(learner={"leader_change_count": 0}).why_unhealthy("l1")
+
+
+SHOP = on("shop", "sda")
+SHOP_OF_OLD_NODE = {"machine": "shop", "disk": None}
+
+
+@pytest.mark.parametrize(
+    ("proposer", "learner"), [(SHOP, SHOP), (SHOP, on("shop")), (SHOP, SHOP_OF_OLD_NODE), (SHOP_OF_OLD_NODE,) * 2]
+)
+@pytest.mark.parametrize(
+    ("deleted_slots", "kind", "risk"), [(0, "votes_kept", "keep all votes"), (50, "replicas_few", "already deleted")]
+)
+def test_status_names_the_copies_that_share_a_disk(proposer, learner, deleted_slots, kind, risk):
+    health = cluster(deleted_slots=deleted_slots, proposer=proposer, learner=learner)
+    assert copies_line(health) == "complete copies on disk: 1 (l1, p1), of 2 needed; l1 and p1 share a disk"
+    count, sharing = replica_warnings(health)
+    assert (count.kind, sharing.kind) == (kind, "copies_share_disk")
+    assert all(part in sharing.text for part in ("l1 and p1 share a disk", risk, "on another disk"))
+    assert [warning.node for warning in sharing_warnings(health)] == ["l1", "p1"]
+
+
+def test_a_replica_on_another_disk_ends_the_warning_once_it_is_complete():
+    health = cluster(deleted_slots=50, proposer=SHOP, learner=SHOP)
+    reports = [raw for report in health.reports for raw in report.answers.values()]
+    for slots, warning_count in ((49, 2), (50, 0)):
+        new = answer("l2", "learner", has_state=True, slots=slots, **on("shop", "sdb"))
+        assert len(replica_warnings(Health([*reports, new]))) == warning_count
+
+
+@pytest.mark.parametrize("learner", [SHOP, SHOP_OF_OLD_NODE])
+def test_a_cluster_on_one_disk_is_described_but_gets_no_warning(learner):
+    health = cluster(deleted_slots=50, acceptors=SHOP, proposer=SHOP, learner=learner)
+    assert copies_line(health).endswith(": 2 (l1, p1), of 2 needed; l1 and p1 share a disk with all members")
+    assert replica_warnings(health) == []
+
+
+def test_members_that_share_a_disk_are_named_if_another_has_its_own():
+    disks = {"n1": SHOP, "n2": on("n2"), "n3": SHOP}
+    health = Health(raw | disk for node, disk in disks.items() for raw in answers(node))
+    (warning,) = replica_warnings(health)
+    assert warning.kind == "members_share_disk"
+    assert warning.text.startswith("the members n1 and n3 share a disk")
+    assert warning.text.endswith("redpaxos member replace")

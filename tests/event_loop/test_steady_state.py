@@ -11,6 +11,7 @@ from redpaxos.event_loop.cycles.proposer import ProposerLoop
 from redpaxos.event_loop.fast_path.entrance import Entrance
 from redpaxos.event_loop.incoming.mailbox import Failure, Mailbox
 from redpaxos.paxos.ballot import END_SLOT, Ballot
+from redpaxos.paxos.disks import Disk
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.replicas import SnapshotSaved
 from redpaxos.paxos.messages.rollback_detection import Marks
@@ -280,7 +281,7 @@ def test_slots_are_written_before_the_store_is_closed():
 
 def test_truncation_keeps_up_however_many_slots_come_between_two_timers():
     stage = Stage(LearnerLoop, settings=Settings(snapshot_bytes=1024, kept_log_bytes=1024, snapshot_pause_seconds=0.0))
-    stage.play("n2", SnapshotSaved(END_SLOT - 1, 0, 0), target="everyone")
+    stage.play("n2", SnapshotSaved(END_SLOT - 1, 0, 0, disk=Disk("n2")), target="everyone")
     for slot in range(1000):
         stage.play("n2", Decided(OTHER, slot, NOOP), target="learners")
         while slot % 50 == 0 and (due := [expire for seconds, expire in stage.timers.waiting if not seconds]):

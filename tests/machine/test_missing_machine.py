@@ -10,7 +10,7 @@ from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.admin.health import Health
-from redpaxos.admin.replicas import complete_copies
+from redpaxos.admin.replicas import complete_replicas
 from redpaxos.errors import NodeFailedError, NotDoneError, RejectedError
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.paxos.groups import LOG
@@ -112,7 +112,7 @@ def test_a_majority_without_the_machine_keeps_voting_and_catches_up_once_it_has_
     with pytest.raises(NotDoneError):
         site.client.kv.get("key", consistency="stale", node="n2", timeout=0.3)
     health = site.health()
-    assert complete_copies(health) == ["n1"]
+    assert complete_replicas(health) == ["n1"]
     assert not any(report.deleted_slots for report in health.reports)
     assert {each.node for each in health.early_warnings() if each.kind == "machine_missing"} == {"n2", "n3"}
     assert site.backup().header.machines == ("lottery", "sum")

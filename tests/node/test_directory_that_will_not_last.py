@@ -7,7 +7,7 @@ import pytest
 import redpaxos
 from redpaxos.actors import Acceptor, Learner, Proposer
 from redpaxos.admin.health import Health
-from redpaxos.admin.replicas import complete_copies, replica_warnings
+from redpaxos.admin.replicas import complete_replicas, replica_warnings
 from redpaxos.node import mounts
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
 from tests.helpers.cluster import eventually
@@ -59,7 +59,7 @@ def test_status_names_it_as_no_copy_and_it_restarts_on_its_directory(start, plac
     proposer.append("tea", timeout=SECONDS)
     health = health_of(acceptor, proposer, start(Learner, "l1", place))
     (warning,) = replica_warnings(health)
-    assert (complete_copies(health), warning.kind) == ([], "votes_kept")
+    assert (complete_replicas(health), warning.kind) == ([], "votes_kept")
     assert "p1 has a data directory that will not last" in warning.text
     proposer.stop()
     assert start(Proposer, "p1", place).append("cake", timeout=SECONDS).revision == 2
@@ -86,7 +86,7 @@ def test_the_directory_of_a_member_counts(start, redpaxos_network, tmp_path):
     options = {"cluster": redpaxos_network.cluster, "transport": redpaxos_network, "members": ["a1"]}
     with redpaxos.serve("a1", data_dir=tmp_path / "tmpfs/a1", **options) as node, node.connect() as client:
         client.propose("tea", timeout=SECONDS)
-        assert complete_copies(Health(client.status())) == ["a1"]
+        assert complete_replicas(Health(client.status())) == ["a1"]
 
 
 @pytest.mark.slow

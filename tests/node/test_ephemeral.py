@@ -11,7 +11,7 @@ import redpaxos
 from redpaxos.actors import Acceptor, Learner, Proposer
 from redpaxos.actors.advice import explanation
 from redpaxos.admin.health import Health
-from redpaxos.admin.replicas import complete_copies, replica_warnings
+from redpaxos.admin.replicas import complete_replicas, replica_warnings
 from redpaxos.admin.retiring import retire
 from redpaxos.node import ephemeral as directories
 from redpaxos.node import mounts
@@ -130,7 +130,7 @@ def test_it_is_no_copy_and_is_not_missed(start):
     acceptor = start(Acceptor, "a1")
     proposer = start(Proposer, "p1", ephemeral=True)
     proposer.append("tea", timeout=DEADLINE_SECONDS)
-    assert complete_copies(Health([acceptor.report(), proposer.report()])) == []
+    assert complete_replicas(Health([acceptor.report(), proposer.report()])) == []
     proposer.stop()
     assert start(Proposer, "p1", ephemeral=True).append("cake", timeout=DEADLINE_SECONDS).revision == 2
     assert Health([acceptor.report()]).absent_replicas == []

@@ -14,6 +14,7 @@ from typing import assert_never, get_args
 
 from redpaxos.paxos.ballot import FORGOTTEN, ZERO, Ballot
 from redpaxos.paxos.consensus.votes import Votes
+from redpaxos.paxos.disks import UNKNOWN_DISK, Disk
 from redpaxos.paxos.effects import NOTHING, Effects, Send, sending
 from redpaxos.paxos.groups import is_decree
 from redpaxos.paxos.hooks import Flushing
@@ -50,12 +51,15 @@ class Acceptor(Flushing):
 
     handles = get_args(AcceptorMessage)
 
-    def __init__(self, group: str, store_reader: StoreReader, node: str = "", *, is_in_memory: bool = False) -> None:
+    def __init__(
+        self, group: str, store_reader: StoreReader, node: str = "", *, disk: Disk | None = UNKNOWN_DISK
+    ) -> None:
         """`node` is the acceptor's own node. Only that node's replica may trigger truncation."""
         state = store_reader.acceptor_state(group)
         self.group = group
         self._node = node
-        self._is_in_memory = is_in_memory
+        # The disk that holds the votes, or None if they are in memory.
+        self._disk = disk
         self._is_decree = is_decree(group)
         # The highest promised ballot. It never decreases, and is at least the ballot of every vote.
         self.promised = state.promised
@@ -137,8 +141,8 @@ class Acceptor(Flushing):
                 assert_never(message)
 
     def truncate(self, report: SnapshotSaved) -> Effects:
-        """Drop the votes for the slots that, according to this report, enough replicas hold."""
-        return self.votes.truncate(report.deletable_end(is_in_memory=self._is_in_memory))
+        """Drop the votes for the slots that, according to this report, enough disks hold."""
+        return self.votes.truncate(report.deletable_end(self._disk))
 
     def flush(self) -> Effects:
         """At the end of a cycle, evict from memory the votes that can be read from the store."""

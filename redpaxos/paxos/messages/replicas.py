@@ -3,6 +3,7 @@
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import Slot
+from redpaxos.paxos.disks import Disk
 
 
 class SnapshotSaved(Struct, frozen=True, array_like=True, tag=55, gc=False):
@@ -17,15 +18,24 @@ class SnapshotSaved(Struct, frozen=True, array_like=True, tag=55, gc=False):
     log_start: Slot
     # The slot of the sender's snapshot if its store is in memory. `saved_slot` is then 0.
     memory_slot: Slot | None = None
+    # The sender's disk. Versions before 0.16 neither send nor read this field and the following ones.
+    disk: Disk | None = None
+    # The disk that holds all members, if there is one. Acceptors on it may delete their votes below `cluster_disk_end`.
+    cluster_disk: Disk | None = None
+    cluster_disk_end: Slot = 0
 
     @property
     def is_in_memory(self) -> bool:
         """Whether the sender keeps its store in memory."""
         return self.memory_slot is not None
 
-    def deletable_end(self, *, is_in_memory: bool) -> int:
-        """Return the slot below which an acceptor on disk, or one in memory, may delete its votes."""
-        return self.log_start if is_in_memory else self.truncated_end
+    def deletable_end(self, acceptor_disk: Disk | None) -> int:
+        """Return the slot below which an acceptor on this disk may delete its votes. None stands for memory."""
+        if acceptor_disk is None:
+            return self.log_start
+        if self.disk is None:  # The sender has counted replicas, which may all be on one disk.
+            return 0
+        return self.cluster_disk_end if acceptor_disk == self.cluster_disk else self.truncated_end
 
 
 class NoReplica(Struct, frozen=True, array_like=True, tag=120, gc=False):
@@ -33,6 +43,8 @@ class NoReplica(Struct, frozen=True, array_like=True, tag=120, gc=False):
 
     # Whether the acceptor's store is in memory.
     is_in_memory: bool = False
+    # The acceptor's disk. Versions before 0.16 name none.
+    disk: Disk | None = None
 
 
 class AskSnapshot(Struct, frozen=True, array_like=True, tag=56, gc=False):

@@ -5,6 +5,7 @@ from typing import Literal
 from msgspec import Struct
 
 from redpaxos.paxos.ballot import Slot
+from redpaxos.paxos.disks import Disk
 
 WipeStep = Literal["hold", "clean", "release"]
 WipeStage = Literal["busy", "held", "catching up", "truncating", "repairing", "backing up", "rewriting", "clean"]
@@ -57,6 +58,8 @@ class WipeProgress(Struct, frozen=True, array_like=True, tag=183, gc=False):
     has_replaced_rows: bool = False
     # Why this store cannot be wiped, as a phrase that follows the node's name.
     problem: str = ""
+    # The disk that holds the store. Versions before 0.16 name none.
+    disk: Disk | None = None
 
     @property
     def store(self) -> str:

@@ -2,7 +2,8 @@
 
 An acknowledged entry is in the votes of a quorum until an acceptor on disk deletes its vote. From then on it depends on
 the replicas' disks. So at every moment, there must be more complete copies of the deleted slots than disks that may
-still be lost. The checker counts those copies from the synced writes, and uses none of the nodes' own conclusions.
+still be lost. Replicas on one disk are one copy. The checker counts those copies from the synced writes, and uses
+none of the nodes' own conclusions.
 
 At the end of a run, it reads all entries from every replica of the core.
 """
@@ -60,11 +61,17 @@ class DurabilityChecker:
     def __init__(self, invariants: Invariants, quorum: Quorum, nodes: Mapping[str, SimulatedNode]) -> None:
         self._invariants = invariants
         self._nodes = nodes
-        # How many more disks may be lost now.
-        self.spare_count = (len(quorum.members) - 1) // 2
+        self._members = quorum.members
+        self._lost_count = 0
         # An acceptor on disk has deleted its votes below this slot.
         self._deleted_end = 0
         self._logs: dict[str, _SyncedLog] = {}
+
+    @property
+    def spare_count(self) -> int:
+        """How many more disks may be lost now. Nothing is promised if members share a disk."""
+        has_own_disks = len({self._nodes[member].plan.disk for member in self._members}) == len(self._members)
+        return (len(self._members) - 1) // 2 - self._lost_count if has_own_disks else 0
 
     def durable(self, disk: Disk, records: Sequence[Record]) -> None:
         """Track the synced extent of each log, and check each deletion of votes."""
@@ -87,17 +94,17 @@ class DurabilityChecker:
 
     def note_loss(self, node: str) -> None:
         """Record that this node's disk is lost."""
-        self.spare_count -= 1
+        self._lost_count += 1
         self._count_copies(f"the disk of {node} is lost")
 
     def note_replacement(self, node: str) -> None:
         """Record that this node has passed its health check, so that an operator may retire another disk."""
-        self.spare_count += 1
+        self._lost_count -= 1
         self._count_copies(f"{node} passes its health check")
 
     def _count_copies(self, occasion: str) -> None:
         """Fail unless a complete copy would remain after the loss of all spare disks."""
-        copies = [name for name, node in self._nodes.items() if self._is_complete_copy(node)]
+        copies = sorted({node.plan.disk for node in self._nodes.values() if self._is_complete_copy(node)})
         if self._deleted_end and len(copies) <= self.spare_count:
             self._invariants.fail(
                 DURABILITY,

@@ -49,6 +49,7 @@ RETURNED = "member returned"
 # A node is lost permanently with its stores, and a new proposer or learner may take its place.
 RETIRED = "node retired"
 COPY_RESTORED = "copy restored"
+SHARED_DISK_LOST = "shared disk lost"
 MEMORY_LOST = "store in memory lost"
 
 # Faults that give nodes copies of their disks, or empty disks.
@@ -127,7 +128,7 @@ FAULTS = {
     EMPTIED: "all nodes restart with empty disks, while the clients continue",
     SNAPSHOT_LOST: "a node restarts without the snapshot of its state machines",
     REPLACED: "a member is lost permanently, and a new node replaces it",
-    RETIRED: "a node is lost with its stores, within the tolerated number of disks, and a non-member is replaced",
+    RETIRED: "a disk is lost with all its nodes, within the tolerated number, and the non-members are replaced",
     JOINED: "a new node joins the members",
     REMOVED: "a member is removed, while it runs or after it was lost",
     RETURNED: "a node joins under a current or former member's name, on empty disks",
@@ -189,6 +190,7 @@ CONSEQUENCES = {
     "former member refused": "a replaced member learned that it is no longer a member, and stopped",
     "old disk turned up": "a second process started on the old disks of a member that returned",
     COPY_RESTORED: "the replacement of a proposer or learner on disk passed its health check",
+    SHARED_DISK_LOST: "several nodes were retired together, because they had the same disk",
     MEMORY_LOST: "the process of a node without a disk ended",
     "log truncated": "a node truncated its log",
     "state lacked": (

@@ -115,7 +115,7 @@ def draw_general(seed: int) -> Plan:
 def draw_layout(seed: int) -> Plan:
     """Draw a cluster with separate or mixed roles, which truncates its log while its replicas are replaced."""
     rng = Random(f"layout {seed}")
-    return spreading_roles(draw_any(rng, seed), rng)
+    return spreading_roles(draw_any(rng, seed), rng, shares_disks=seed % 3 == 2)
 
 
 def _with_additions(plan: Plan) -> Plan:

@@ -5,6 +5,7 @@ from msgspec.structs import replace
 
 from redpaxos.paxos.assembly import assemble_acceptor
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
+from redpaxos.paxos.disks import Disk
 from redpaxos.paxos.effects import LEARNERS, Send
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Expired
@@ -12,7 +13,7 @@ from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
 from redpaxos.paxos.messages.wire import Accept, AskChosen, Prepare
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, context, empty_store, end_cycle
 
-ON_DISKS = SnapshotSaved(3, 2, 2)
+ON_DISKS = SnapshotSaved(3, 2, 2, disk=Disk("p1"))
 
 
 def acceptor_after_report(source: str, *, has_replica: bool = False, report=ON_DISKS, is_in_memory=False):
@@ -43,18 +44,29 @@ def test_a_proposer_that_is_refused_for_dropped_votes_asks_all_learners():
     assert Send(LEARNERS, AskChosen(0)) in asked
 
 
-def test_it_notifies_members_that_it_will_have_no_snapshot():
+@pytest.mark.parametrize("replica", ["a2", "l1"])
+def test_it_tells_every_replica_its_disk_and_that_it_will_have_no_snapshot(replica):
     roles, _ = acceptor_after_report("p1")
-    assert roles.handle("a2", SnapshotSaved(3, 0, 0)).send == (Send("a2", NoReplica()),)
+    assert roles.handle(replica, SnapshotSaved(3, 0, 0)).send == (Send(replica, NoReplica(disk=Disk("a1"))),)
 
 
 @pytest.mark.parametrize(("source", "has_replica"), [("p1", False), ("a1", True)])
 def test_only_an_acceptor_in_memory_follows_a_truncation_that_may_rely_on_memory(source, has_replica):
-    report = SnapshotSaved(0, 0, 2, memory_slot=3)
+    report = SnapshotSaved(0, 0, 2, memory_slot=3, disk=Disk("p1"))
     assert acceptor_after_report(source, has_replica=has_replica, report=report)[1] == [0, 1, 2]
     assert acceptor_after_report(source, has_replica=has_replica, report=report, is_in_memory=True)[1] == [2]
 
 
 def test_an_acceptor_in_memory_says_so_to_every_replica():
     roles, _ = acceptor_after_report("p1", is_in_memory=True)
-    assert roles.handle("l1", ON_DISKS).send == (Send("l1", NoReplica(is_in_memory=True)),)
+    assert roles.handle("l1", ON_DISKS).send == (Send("l1", NoReplica(is_in_memory=True, disk=Disk("a1"))),)
+
+
+def test_it_keeps_its_votes_under_a_leader_that_names_no_disk_and_so_counts_replicas():
+    assert acceptor_after_report("p1", report=SnapshotSaved(3, 2, 2))[1] == [0, 1, 2]
+
+
+@pytest.mark.parametrize(("cluster_disk", "kept"), [("a1", [2]), ("another", [0, 1, 2])])
+def test_it_relies_on_the_replicas_of_one_disk_only_if_it_is_on_that_disk_too(cluster_disk, kept):
+    report = SnapshotSaved(3, 0, 2, disk=Disk(cluster_disk), cluster_disk=Disk(cluster_disk), cluster_disk_end=2)
+    assert acceptor_after_report("p1", report=report)[1] == kept

@@ -6,6 +6,7 @@ from typing import cast
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.paxos.disks import Disk
 from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Executed, Expired
@@ -19,6 +20,7 @@ from redpaxos.paxos.storage.snapshot import LogPosition
 from tests.helpers.node_context import FIRST, context, empty_store
 
 SLOT_BYTES = 1000
+OWN = Disk("own")
 
 
 class Node:
@@ -37,14 +39,14 @@ class Node:
         names = tuple(f"a{number}" for number in range(1, members + 1))
         store_reader = empty_store("a1")
         store_reader.write([Truncated(LOG, begins_at)], sync=True)
-        node_context = replace(context(name, names, settings), is_in_memory=is_in_memory)
+        node_context = replace(context(name, names, settings), is_in_memory=is_in_memory, disk=OWN)
         self.time = node_context.time
         self.store = store_reader
         self.truncation = Truncation(node_context, store_reader, cast("Replica", self.state))
 
     def report(self, source: str, saved_slot: int) -> None:
         """Another node reports a snapshot of this slot."""
-        assert self.truncation.handle(source, SnapshotSaved(saved_slot, 0, 0)) is NOTHING
+        assert self.truncation.handle(source, SnapshotSaved(saved_slot, 0, 0, disk=Disk(source))) is NOTHING
 
     def execute(self, count: int = 1, *, saves: bool = True) -> list[Effects]:
         """Execute slots, and return the truncation effects after each.
@@ -64,12 +66,20 @@ class Node:
 
 def truncates(saved_slot: int, slot: int) -> Effects:
     """Return the effects that truncate the log below this slot."""
-    return Effects(persist=(Truncated(LOG, slot),), send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot, slot)),))
+    return Effects(
+        persist=(Truncated(LOG, slot),), send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot, slot, disk=OWN)),)
+    )
+
+
+def truncates_on_one_disk(slot: int, separate_end: int) -> Effects:
+    """Return the effects that truncate the log of a cluster whose members are all on this node's disk."""
+    report = SnapshotSaved(slot, separate_end, slot, disk=OWN, cluster_disk=OWN, cluster_disk_end=slot)
+    return Effects(persist=(Truncated(LOG, slot),), send=(Send(EVERYONE, report),))
 
 
 def reports(saved_slot: int, slot: int) -> Effects:
     """Return the effects that report this node's snapshot to the others."""
-    return Effects(send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot, slot)),))
+    return Effects(send=(Send(EVERYONE, SnapshotSaved(saved_slot, slot, slot, disk=OWN)),))
 
 
 def test_slots_in_snapshots_on_this_node_and_another_are_truncated() -> None:
@@ -166,8 +176,10 @@ def test_old_calls_of_a_class_are_truncated_in_a_quiet_cluster_as_soon_as_enough
     node.report("a2", 14)
     assert retry() == truncates(14, 8) + Effects(timers=(StartTimer(OBSOLETE, 0.1),))
     assert retry() == truncates(14, 13)
-    assert node.truncation.handle("a3", SnapshotSaved(14, 0, 0)).send == (Send("a3", SnapshotSaved(14, 13, 13)),)
-    assert node.truncation.handle("a3", SnapshotSaved(14, 13, 13)) is NOTHING
+    assert node.truncation.handle("a3", SnapshotSaved(14, 0, 0, disk=Disk("a3"))).send == (
+        Send("a3", SnapshotSaved(14, 13, 13, disk=OWN)),
+    )
+    assert node.truncation.handle("a3", SnapshotSaved(14, 13, 13, disk=Disk("a3"))) is NOTHING
 
 
 def test_slots_before_a_compaction_are_truncated_immediately_and_a_single_learner_stops_reporting():
@@ -184,15 +196,15 @@ def test_slots_before_a_compaction_are_truncated_immediately_and_a_single_learne
 
 def test_the_only_member_relies_on_its_own_snapshot() -> None:
     node = Node(members=1)
-    assert node.execute(3) == [NOTHING, truncates(1, 1), truncates(2, 2)]
+    assert node.execute(3) == [NOTHING, truncates_on_one_disk(1, 1), truncates_on_one_disk(2, 2)]
 
 
 def test_a_member_relies_on_other_nodes_only_while_too_few_members_have_a_replica() -> None:
     node = Node()
     node.report("l1", 9)
-    node.truncation.handle("a2", NoReplica())
+    node.truncation.handle("a2", NoReplica(disk=Disk("a2")))
     assert node.execute(2) == [NOTHING, reports(1, 0)]
-    node.truncation.handle("a3", NoReplica())
+    node.truncation.handle("a3", NoReplica(disk=Disk("a3")))
     assert node.execute() == [truncates(2, 2)]
     node.report("a3", 2)
     assert node.execute() == [reports(3, 2)]
@@ -202,7 +214,7 @@ def test_the_snapshot_of_a_learner_that_has_gone_does_not_count() -> None:
     proposer = Node(name="p1")
     member = Node()
     for acceptor in ("a2", "a3"):
-        member.truncation.handle(acceptor, NoReplica())
+        member.truncation.handle(acceptor, NoReplica(disk=Disk(acceptor)))
     for node in (proposer, member):
         node.report("visitor", 9)
         node.time.milliseconds += 60_000
@@ -222,7 +234,7 @@ def test_a_slow_log_is_truncated_when_enough_learners_have_just_reported() -> No
     node.time.milliseconds += 60_000
     node.execute(3)
     node.report("l2", 9)
-    assert node.truncation.handle("l1", SnapshotSaved(9, 0, 0)) == truncates(2, 2)
+    assert node.truncation.handle("l1", SnapshotSaved(9, 0, 0, disk=Disk("l1"))) == truncates(2, 2)
 
 
 def test_a_non_member_repeats_its_report_while_the_log_grows() -> None:
@@ -235,14 +247,14 @@ def test_a_non_member_repeats_its_report_while_the_log_grows() -> None:
 
 def in_memory(slot: int) -> SnapshotSaved:
     """Return the report of a replica in memory that has a snapshot of this slot."""
-    return SnapshotSaved(0, 0, 0, memory_slot=slot)
+    return SnapshotSaved(0, 0, 0, memory_slot=slot, disk=OWN)
 
 
 @pytest.mark.parametrize("name", ["a1", "p1"])
 def test_a_learner_in_memory_is_no_copy(name):
     node = Node(name=name)
     for acceptor in ("a2", "a3"):
-        node.truncation.handle(acceptor, NoReplica())
+        node.truncation.handle(acceptor, NoReplica(disk=Disk(acceptor)))
     node.truncation.handle("l1", in_memory(9))
     assert node.execute(3) == [NOTHING, reports(1, 0), reports(2, 0)]
 
@@ -257,24 +269,24 @@ def test_a_proposer_in_memory_does_not_count_itself(members, disks):
     for learner in disks[1:]:
         node.report(learner, 9)
     assert node.execute(2) == [NOTHING, Effects(send=(Send(EVERYONE, in_memory(1)),))]
-    effects = node.truncation.handle(disks[0], SnapshotSaved(9, 0, 0))
-    assert effects == Effects(persist=(Truncated(LOG, 1),), send=(Send(EVERYONE, SnapshotSaved(0, 1, 1, 1)),))
+    effects = node.truncation.handle(disks[0], SnapshotSaved(9, 0, 0, disk=Disk(disks[0])))
+    assert effects == Effects(persist=(Truncated(LOG, 1),), send=(Send(EVERYONE, SnapshotSaved(0, 1, 1, 1, disk=OWN)),))
 
 
 def test_a_new_learner_and_the_one_that_it_may_have_replaced_are_not_two_copies():
     node = Node(name="p1", is_in_memory=True)
     node.execute(2)
     for learner in ("l1", "l2", "l2"):
-        assert not node.truncation.handle(learner, SnapshotSaved(9, 0, 0)).persist
-    assert node.truncation.handle("l1", SnapshotSaved(9, 0, 0)).persist == (Truncated(LOG, 1),)
+        assert not node.truncation.handle(learner, SnapshotSaved(9, 0, 0, disk=Disk(learner))).persist
+    assert node.truncation.handle("l1", SnapshotSaved(9, 0, 0, disk=Disk("l1"))).persist == (Truncated(LOG, 1),)
 
 
 def test_a_member_in_memory_is_no_copy_so_learners_on_disk_count_instead():
     node = Node()
     node.truncation.handle("a2", in_memory(9))
-    node.truncation.handle("a3", NoReplica())
+    node.truncation.handle("a3", NoReplica(disk=Disk("a3")))
     assert node.execute(2) == [NOTHING, reports(1, 0)]
-    assert node.truncation.handle("l1", SnapshotSaved(9, 0, 0)) == truncates(1, 1)
+    assert node.truncation.handle("l1", SnapshotSaved(9, 0, 0, disk=Disk("l1"))) == truncates(1, 1)
 
 
 def test_a_cluster_in_memory_truncates_its_logs_but_lets_no_acceptor_on_disk_delete_votes():
@@ -288,18 +300,20 @@ def test_a_cluster_in_memory_truncates_its_logs_but_lets_no_acceptor_on_disk_del
     member.execute(1)
     for node in (member, proposer):
         (effects,) = node.execute(1)
-        assert effects == Effects(persist=(Truncated(LOG, 1),), send=(Send(EVERYONE, SnapshotSaved(0, 0, 1, 1)),))
+        assert effects == Effects(
+            persist=(Truncated(LOG, 1),), send=(Send(EVERYONE, SnapshotSaved(0, 0, 1, 1, disk=OWN)),)
+        )
 
 
 def test_a_replica_that_began_with_a_truncated_log_counts_the_copies_before_acceptors_may_follow():
     node = Node(name="p1", begins_at=5)
-    assert node.execute() == [Effects(send=(Send(EVERYONE, SnapshotSaved(5, 0, 5)),))]
-    assert node.truncation.handle("l1", SnapshotSaved(5, 0, 0)) == reports(5, 5)
+    assert node.execute() == [Effects(send=(Send(EVERYONE, SnapshotSaved(5, 0, 5, disk=OWN)),))]
+    assert node.truncation.handle("l1", SnapshotSaved(5, 0, 0, disk=Disk("l1"))) == reports(5, 5)
 
 
 def test_a_replica_that_asks_for_truncated_slots_is_told_how_far_they_are_truncated():
     node = Node(begins_at=5)
-    assert node.truncation.handle("l1", AskChosen(4)).send == (Send("l1", SnapshotSaved(5, 0, 5)),)
+    assert node.truncation.handle("l1", AskChosen(4)).send == (Send("l1", SnapshotSaved(5, 0, 5, disk=OWN)),)
     assert node.truncation.handle("l1", AskChosen(5)) is NOTHING
 
 
@@ -322,3 +336,64 @@ def test_the_acceptor_follows_a_truncation_by_a_repair_once_snapshots_cover_it()
     node.snapshots.saved_slot = 5
     node.snapshots.durable_slot = 5
     assert node.truncation.handle("a1", Expired(OBSOLETE)) == truncates(5, 3)
+
+
+def snapshot_on(disk: Disk | None) -> SnapshotSaved:
+    return SnapshotSaved(9, 0, 0, disk=disk)
+
+
+def proposer_with_acceptors_on(*disks: Disk) -> Node:
+    node = Node(name="p1")
+    for number, disk in enumerate(disks, 1):
+        node.truncation.handle(f"a{number}", NoReplica(disk=disk))
+    return node
+
+
+@pytest.mark.parametrize("disk", [OWN, Disk("own", ("sdb",)), None], ids=["same", "doubtful", "unnamed"])
+def test_replicas_on_one_disk_are_one_copy_until_another_disk_has_one(disk):
+    node = proposer_with_acceptors_on(Disk("a1"), Disk("a2"), Disk("a3"))
+    node.truncation.handle("l1", snapshot_on(disk))
+    assert node.execute(3) == [NOTHING, reports(1, 0), reports(2, 0)]
+    assert node.truncation.handle("l2", snapshot_on(Disk("l2"))) == truncates(2, 2)
+
+
+@pytest.mark.parametrize("heard_count", [2, 3])
+def test_each_replica_counts_on_the_disk_of_all_members_but_only_for_acceptors_there(heard_count):
+    node = proposer_with_acceptors_on(*[OWN] * heard_count)
+    assert not any(effects.persist for effects in node.execute(3)), "one replica is too few"
+    assert node.truncation.handle("l1", snapshot_on(OWN)) == truncates_on_one_disk(2, separate_end=0)
+
+
+@pytest.mark.parametrize(
+    "disks", [[OWN], [OWN, OWN, Disk("a3")], [Disk("a")] * 3], ids=["no quorum", "one apart", "all apart"]
+)
+def test_replicas_on_one_disk_are_one_copy_if_any_vote_may_outlive_it(disks):
+    node = proposer_with_acceptors_on(*disks)
+    node.truncation.handle("l1", snapshot_on(OWN))
+    assert not any(effects.persist for effects in node.execute(3))
+
+
+def test_a_node_that_is_no_member_says_nothing_about_the_members():
+    node = proposer_with_acceptors_on(OWN, OWN)
+    node.truncation.handle("a9", NoReplica(disk=Disk("a9")))
+    node.truncation.handle("l1", snapshot_on(OWN))
+    assert node.execute(2)[-1] == truncates_on_one_disk(1, separate_end=0)
+
+
+def test_members_on_too_few_disks_rely_on_a_learner():
+    node = Node()
+    node.truncation.handle("a2", snapshot_on(OWN))
+    node.truncation.handle("a3", NoReplica(disk=Disk("a3")))
+    assert node.execute(2) == [NOTHING, reports(1, 0)]
+    assert node.truncation.handle("l1", snapshot_on(Disk("l1"))) == truncates(1, 1)
+
+
+def test_a_machine_is_not_two_disks_before_and_after_its_reboot():
+    node = Node(members=5)
+    for member in ("a2", "a3"):
+        node.truncation.handle(member, snapshot_on(Disk("first boot")))
+    node.report("a4", 0)
+    node.truncation.handle("a2", snapshot_on(Disk("second boot")))
+    assert node.execute(2) == [NOTHING, reports(1, 0)]
+    node.report("a4", 9)
+    assert node.execute() == [truncates(2, 2)]

@@ -2,6 +2,7 @@
 
 import pytest
 
+from redpaxos.paxos.disks import Disk
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Wipe
 from redpaxos.paxos.messages.replicas import SnapshotSaved
@@ -95,9 +96,9 @@ def test_a_wipe_truncates_only_what_two_snapshots_cover_and_never_the_last_slot(
         node.store.snapshot_file.save(part)
     node.receive(Wipe(1, 3))
     assert node.store.truncated(LOG) == 0
-    node.receive(SnapshotSaved(4, 0, 0), "a2")
+    node.receive(SnapshotSaved(4, 0, 0, disk=Disk("a2")), "a2")
     node.receive(Wipe(1, 3))
     assert node.store.truncated(LOG) == 3
     assert node.receive(Wipe(1, 3)) == []
     node.context.time.milliseconds += 1000
-    assert node.receive(Wipe(1, 3)) == [SnapshotSaved(4, 3, 3)]
+    assert node.receive(Wipe(1, 3)) == [SnapshotSaved(4, 3, 3, disk=Disk("a1"))]

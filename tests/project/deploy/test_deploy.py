@@ -206,6 +206,23 @@ def test_the_alerts_fire_for_the_problems_that_the_health_check_reports(tmp_path
     subprocess.run(["promtool", "test", "rules", tmp_path / "test.yml"], check=True)
 
 
+@pytest.mark.needs("promtool")
+@pytest.mark.parametrize(
+    ("kind", "alert"), [("copies_share_disk", "CopiesShareDisk"), ("members_share_disk", "MembersShareDisk")]
+)
+def test_an_alert_names_each_node_that_shares_a_disk(tmp_path, kind, alert):
+    series = [
+        {"series": f'redpaxos_warning{{job="redpaxos",instance="{node}",kind="{kind}"}}', "values": f"{value}x15"}
+        for node, value in (("n1", 1), ("n2", 0), ("n3", 1))
+    ]
+    firing = [{"labels": f'{{alertname="Redpaxos{alert}",instance="{node}"}}', "value": 1} for node in ("n1", "n3")]
+    expression = 'count by (alertname, instance) (ALERTS{alertstate="firing",instance!=""})'
+    check = {"expr": expression, "eval_time": "15m", "exp_samples": firing}
+    tests = [{"interval": "1m", "input_series": series, "promql_expr_test": [check]}]
+    (tmp_path / "test.yml").write_text(json.dumps({"rule_files": [str(DEPLOY / "alerts.yml")], "tests": tests}))
+    subprocess.run(["promtool", "test", "rules", tmp_path / "test.yml"], check=True)
+
+
 def make_up(tmp_path, script="up", **variables):
     (tmp_path / "docker").write_text(DOCKER)
     (tmp_path / "docker").chmod(0o755)
