@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.admin.health import Health
-from redpaxos.admin.replicas import complete_replicas, copies_line, replica_warnings, sharing_warnings
+from redpaxos.admin.replicas import complete_replicas, copies_lines, replica_warnings, sharing_warnings
 from tests.helpers.reports import MEMBERS, answer, answers
 
 
@@ -28,7 +28,7 @@ def cluster(*, deleted_slots=0, acceptors=None, proposer=None, learner=None):
 
 def test_a_learner_that_has_all_deleted_slots_is_a_copy_even_if_it_lags():
     health = cluster(deleted_slots=50, learner={"slots": 50})
-    assert copies_line(health) == "complete copies on disk: 2 (l1, p1), of 2 needed"
+    assert copies_lines(health) == ["complete copies on disk: 2 (l1, p1), of 2 needed"]
     assert (health.why_unhealthy("l1"), replica_warnings(health)) == ("", [])
 
 
@@ -79,7 +79,7 @@ SHOP_OF_OLD_NODE = {"machine": "shop", "disk": None}
 )
 def test_status_names_the_copies_that_share_a_disk(proposer, learner, deleted_slots, kind, risk):
     health = cluster(deleted_slots=deleted_slots, proposer=proposer, learner=learner)
-    assert copies_line(health) == "complete copies on disk: 1 (l1, p1), of 2 needed; l1 and p1 share a disk"
+    assert copies_lines(health) == ["complete copies on disk: 1 (l1, p1), of 2 needed", "l1 and p1 share a disk"]
     count, sharing = replica_warnings(health)
     assert (count.kind, sharing.kind) == (kind, "copies_share_disk")
     assert all(part in sharing.text for part in ("l1 and p1 share a disk", risk, "on another disk"))
@@ -97,7 +97,10 @@ def test_a_replica_on_another_disk_ends_the_warning_once_it_is_complete():
 @pytest.mark.parametrize("learner", [SHOP, SHOP_OF_OLD_NODE])
 def test_a_cluster_on_one_disk_is_described_but_gets_no_warning(learner):
     health = cluster(deleted_slots=50, acceptors=SHOP, proposer=SHOP, learner=learner)
-    assert copies_line(health).endswith(": 2 (l1, p1), of 2 needed; l1 and p1 share a disk with all members")
+    assert copies_lines(health) == [
+        "complete copies on disk: 2 (l1, p1), of 2 needed",
+        "l1 and p1 share a disk, which holds all members",
+    ]
     assert replica_warnings(health) == []
 
 
