@@ -25,8 +25,7 @@ async def lifespan(app: FastAPI) -> AsyncIterator[dict[str, Any]]:
         async def apply(entries: list[redpaxos.Decision]) -> None:
             await asyncio.to_thread(projection.apply, entries)  # SQLite would block the event loop.
 
-        # Without `concurrency`, an event that fails would delay all other orders for two minutes.
-        worker = asyncio.create_task(consumer.run(apply, prefix=PREFIX, batch=500, concurrency=1))
+        worker = asyncio.create_task(consumer.run(apply, prefix=PREFIX, batch=500))
         try:
             yield {"cluster": cluster, "projection": projection, "worker": worker}
         finally:

@@ -95,10 +95,10 @@ class Handler:
     # ---- for threads -------------------------------------------------------------------------------------------------
 
     def serve(self, bell: Bell, on_call: Callable[[], None]) -> Call | None:
-        """Wait for a call, and make it and those that follow immediately. Return the last, or None after a halt."""
+        """Wait for a call, and make it and those that follow immediately. Return the last, or None at the end."""
         dispatcher = self.dispatcher
         while (call := dispatcher.poll(bell.ring)) is None:
-            if dispatcher.halted.outcomes:
+            if dispatcher.is_over:
                 return None
             bell.sleep(None)
         on_call()

@@ -5,7 +5,7 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 
 from redpaxos.consumers.job import Options
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, shard_of
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, WHOLE_LOG, Kind, shard_of
 from redpaxos.paxos.values import ERASED, Entry
 
 _PAGE_COUNT = 2  # One page is handled while the next is read.
@@ -63,8 +63,11 @@ class Fresh:
         """Take the next page of the log. It may have entries of other shards."""
         starts = self._starts
         wants_all = self.end >= max(starts)
-        if not wants_all and self._options.is_unordered:
+        if not wants_all and self._options.kind is Kind.UNORDERED:
             entries = [entry for entry in entries if entry.revision >= starts[entry.revision % SHARD_COUNT]]
+        elif not wants_all and self._options.kind is Kind.SERIAL:
+            start = starts[shard_of(WHOLE_LOG)]
+            entries = [entry for entry in entries if entry.revision >= start]
         elif not wants_all:
             entries = [entry for entry in entries if entry.revision >= starts[shard_of(entry.stream)]]
         self.entries.extend([entry for entry in entries if entry.value != ERASED])

@@ -24,6 +24,7 @@ class Mirror:
     def __init__(self, job: Job, claim: Holding, failure_log: FailureLog) -> None:
         self.unsaved: dict[str, Straggler] = {}  # As in the record.
         self.edit_count = -1  # That of the consumer when the keys were last read, or -1 if they are in doubt.
+        self._edit_revision = 0  # That of the last of those edits.
         self._job = job
         self._claim = claim
         self._failure_log = failure_log
@@ -44,10 +45,12 @@ class Mirror:
         timeout = self._job.request_seconds
         if stored.edit_count == self.edit_count:
             return []
-        if stored.edit_count != self.edit_count + 1 or stored.last_edit is None:
+        names = keys.edited_names(stored, self.edit_count, self._edit_revision, timeout) if shards else set()
+        if names is None:
             return list(keys.stream_keys(shards, timeout))
-        names = [name for name in stored.last_edit if stored.record.shard_of(name) in shards]
-        return keys.named_keys(stored.record, names, timeout)
+        return keys.named_keys(
+            stored.record, [each for each in names if stored.record.shard_of(each) in shards], timeout
+        )
 
     def update(
         self, stored: StoredConsumer, shards: Collection[int], found: Iterable[StreamKey]
@@ -63,6 +66,7 @@ class Mirror:
         pairs += [(each.name, self._set(record, each.name, each.straggler), each.straggler) for each in found]
         self.unsaved = unsaved
         self.edit_count = stored.edit_count
+        self._edit_revision = stored.edit_revision
         return [(name, old, new) for name, old, new in pairs if old != new]
 
     def write(self, stored: StoredConsumer, changes: Changes) -> dict[str, Straggler] | None:
@@ -133,7 +137,7 @@ class Mirror:
             was_parked = old is not None and new is not None and old.error and old.position == new.position
             if new is not None and new.error and not was_parked:
                 stream = record.stream_of(name)
-                self._failure_log.note_parked(stream, new.position, new.error, is_unordered=record.is_unordered)
+                self._failure_log.note_parked(stream, new.position, new.error, kind=record.kind)
 
 
 def _has_new_error(old: Straggler | None, new: Straggler) -> bool:

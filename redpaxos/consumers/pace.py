@@ -9,9 +9,6 @@ from redpaxos.consumers.backlog import Call
 
 _OUTAGE_COUNT = 100  # After this many failures in a row, calls start at intervals.
 _OUTAGE_GAP_SECONDS = 0.02
-# After this many new entries have failed in a row, their intervals grow, so that an outage does not give every stream
-# of a long log a key.
-_SLOWING_COUNT = 2000
 _PARKED_GAP_SECONDS = 0.05  # For each failed retry of a parked entry.
 _OTHERS_FACTOR = 4  # While other calls wait, they get this many times as long as the late ones.
 
@@ -22,17 +19,15 @@ class Pace:
     def __init__(self, concurrency: int) -> None:
         self.failure_count = 0  # Since the last success.
         self.call_at = 0.0  # For any call.
-        self.fresh_at = 0.0  # For a fresh entry.
         self.parked_at = 0.0  # For the next parked entries to be read.
         self._late_at = 0.0  # For a late call, while others wait.
         self._concurrency = concurrency
-        self._new_count = 0  # The first attempts among those failures.
         self._late_count = 0  # The late calls that run.
         self._was_late = False  # Whether the last call that has started is late.
 
     def next_time(self, now: float) -> float:
         """Return when the next limit ends, or infinity."""
-        return min([each for each in (self.call_at, self.fresh_at, self.parked_at) if each > now], default=math.inf)
+        return min([each for each in (self.call_at, self.parked_at) if each > now], default=math.inf)
 
     def favors_late(self, now: float) -> bool:
         """Return whether a late call goes before the others. Slow retries must not take all callers."""
@@ -44,8 +39,6 @@ class Pace:
         if call.is_late:
             self._late_count += 1
             self._late_at = 0.0  # An idle worker saves up no time for later calls.
-        elif self._new_count >= _SLOWING_COUNT:
-            self.fresh_at = now + _OUTAGE_GAP_SECONDS * (self._new_count / _SLOWING_COUNT) ** 2
         if self.failure_count >= _OUTAGE_COUNT:
             self.call_at = now + _OUTAGE_GAP_SECONDS
 
@@ -58,13 +51,13 @@ class Pace:
     def note_success(self) -> None:
         """Note a successful call."""
         self.failure_count = 0
-        self._new_count = 0
         self.call_at = 0.0
-        self.fresh_at = 0.0
 
-    def note_failure(self, now: float, *, is_new: bool, is_parked: bool) -> None:
-        """Note a failed call for one entry."""
-        self.failure_count += 1
-        self._new_count += is_new
+    def note_failure(self, now: float, *, is_decision: bool, is_parked: bool) -> None:
+        """Note a failed call for one entry. A decision, Retry or GiveUp, neither shows an outage nor ends one."""
+        if is_decision:
+            self.call_at = 0.0
+        else:
+            self.failure_count += 1
         if is_parked:
             self.parked_at = max(self.parked_at, now) + _PARKED_GAP_SECONDS

@@ -173,7 +173,7 @@ class Receiver(Handler):
 
     def _next_call(self, bell: Bell) -> Call | None:
         dispatcher = self.dispatcher
-        while not dispatcher.halted.outcomes:
+        while not dispatcher.is_over:
             call = dispatcher.poll(bell.ring, is_ailing=self._is_ailing, takes_retry=self._takes_retry)
             if call is not None:
                 return call
@@ -246,9 +246,6 @@ class Receiver(Handler):
                 dispatcher.end(call, None)
                 return call, None
             if (following := dispatcher.advance(call)) is None:
-                return call, None
-            if following.cause is not None:  # A dead letter is not for the actor.
-                self._put_back(following)
                 return call, None
             call = following
             self.call = call

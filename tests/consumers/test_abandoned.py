@@ -260,7 +260,7 @@ def test_a_late_failure_is_an_ordinary_one_for_a_new_owner_too(workers, database
 def test_a_late_give_up_parks_the_stream_of_a_new_owner(workers, database):
     give_way(workers, database)
     database.hung[0].put(GiveUp("the endpoint is gone"))
-    workers.until(lambda status: [each.error for each in status.parked] == ["GiveUp"])
+    workers.until(lambda status: [each.error for each in status.parked] == ["GiveUp: the endpoint is gone"])
     assert workers.calls == []
 
 

@@ -50,7 +50,7 @@ def end_claims(client):
     client.kv.delete_prefix(f"{CONSUMER_PREFIX}kitchen{CLAIMS}")
 
 
-@pytest.mark.parametrize(("value", "exit_codes"), [("kills", [-signal.SIGKILL] * 3), ("exits", [1, 1])])
+@pytest.mark.parametrize(("value", "exit_codes"), [("kills", [-signal.SIGKILL] * 4), ("exits", [1, 1])])
 def test_an_entry_that_ends_its_process_is_parked_and_named(client, start, value, exit_codes):
     order(client, value, *["tea"] * 20)
     options = "--concurrency", "4", "--attempts", "4", "--no-follow"
@@ -61,7 +61,7 @@ def test_an_entry_that_ends_its_process_is_parked_and_named(client, start, value
         end_claims(client)
     assert "stream 'order/0' at revision 1" in worker.log.read_text()
     assert start(*options).await_end() == 3
-    errors = {"kills": "workers lost while handling this entry: 2", "exits": "SystemExit: bad order"}
+    errors = {"kills": "workers lost while handling this entry: 3", "exits": "SystemExit: bad order"}
     (parked,) = client.consumer("kitchen").status().parked
     assert (parked.revision, parked.error) == (1, errors[value])
 

@@ -142,7 +142,7 @@ def test_an_entry_that_kills_its_workers_is_only_parked(workers, client, letters
         raise SystemExit
 
     workers.append(1)
-    for _ in range(2):
+    for _ in range(3):
         with pytest.raises(SystemExit):
             workers.drain(die, attempts=1, dead_letter=letters)
     workers.drain(die, attempts=1, retry_parked=0.01, dead_letter=letters)

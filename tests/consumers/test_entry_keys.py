@@ -18,7 +18,7 @@ def keys_of_calls(client):
         assert entry.attempt == 2
 
     keys = []
-    client.consumer("billing").run(handle, follow=False)
+    client.consumer("billing").run(handle, follow=False, serial=True)
     return keys
 
 

@@ -3,9 +3,12 @@
 import threading
 
 import pytest
+from msgspec.structs import replace
 
-from redpaxos.consumers import schedule
+from redpaxos.consumers import gaps, schedule
+from redpaxos.consumers.edits import edit_streams
 from redpaxos.consumers.feed import Feed
+from redpaxos.consumers.keys import ConsumerKeys
 from tests.consumers.checker import entries_of
 from tests.consumers.workers import failing
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
@@ -14,7 +17,7 @@ from tests.helpers.cluster import eventually
 
 @pytest.fixture(autouse=True)
 def _short_distances(monkeypatch):
-    monkeypatch.setattr(schedule, "_NEAR_COUNT", 5)
+    monkeypatch.setattr(gaps, "_NEAR_COUNT", 5)
     monkeypatch.setattr("redpaxos.rpc.selection_reader._PAGE_ENTRY_COUNT", 20)
 
 
@@ -22,7 +25,7 @@ def _short_distances(monkeypatch):
 def old_pages(monkeypatch, released):
     """A function after which the gaps of backlogs are read only once `released` is set."""
     add = Feed._read_gap  # noqa: SLF001
-    return lambda: monkeypatch.setattr(Feed, "_read_gap", lambda feed: released.wait() and add(feed))
+    return lambda: monkeypatch.setattr(Feed, "_read_gap", lambda *read: released.wait() and add(*read))
 
 
 @pytest.mark.parametrize("resume", ["skip", "retry", "retry_parked"])
@@ -84,11 +87,29 @@ def test_many_resumed_streams_share_one_feed_and_a_stop_repeats_nothing(workers)
     workers.check()
 
 
-def test_without_concurrency_a_resumed_stream_keeps_its_place_in_the_log(workers):
-    workers.append(30, 2)
-    workers.drain(failing(1), attempts=1)
-    workers.append(30)
-    workers.billing.retry()
-    seen = []
-    workers.drain(lambda entry: seen.append(entry.revision))
-    assert seen == [1, 2, *range(61, 91)]
+@pytest.mark.parametrize("resume", ["skip_all", "retry"])
+def test_resumed_streams_read_only_their_own_entries(workers, client, monkeypatch, resume):
+    stream_count, round_count = 40, 10
+    for _ in range(round_count):
+        workers.append(stream_count)
+    workers.drain(failing(*range(1, stream_count + 1)), attempts=1)
+    getattr(workers.billing, resume)()
+    searched, add = [], Feed._read_revisions  # noqa: SLF001
+    monkeypatch.setattr(Feed, "_read_revisions", lambda feed, read: searched.append(read) or add(feed, read))
+    workers.drain()
+    assert (len(workers.calls), searched) == (stream_count * (round_count - (resume == "skip_all")), [])
+
+
+@pytest.mark.parametrize("version", [0, 1, 4, 99], ids=["unknown", "trimmed", "too high", "beyond the last"])
+def test_a_stream_catches_up_whatever_version_its_key_has(workers, client, version):
+    for _ in range(6):
+        workers.append(5)
+    workers.drain(failing(6), attempts=1)
+    client.trim(6)
+
+    def resume(_, stragglers):
+        return {name: replace(each, failure=None, version=version) for name, each in stragglers.items()}
+
+    assert edit_streams(ConsumerKeys(client.kv, "billing"), resume, SECONDS) == 1
+    workers.drain()
+    workers.check()

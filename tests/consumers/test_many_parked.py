@@ -5,10 +5,13 @@ from uuid import UUID
 
 import pytest
 
+from redpaxos import GiveUp
 from redpaxos.admin.overview import Observer
-from redpaxos.consumers import failures, pace, tenure
+from redpaxos.consumers import edits, failures, pace, schedule, tenure
+from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.paxos.machines.kv.consumers import STREAM_KEYS
 from redpaxos.paxos.machines.kv.messages import SetQuota
+from tests.helpers.cluster import eventually
 
 
 def append(client, values):
@@ -91,3 +94,48 @@ def test_without_room_for_keys_a_few_parked_streams_stop_no_others(workers, clie
     append(client, ["good"])
     workers.until(lambda status: workers.calls and not status.lag)
     assert (workers.status().blocked, list(client.kv.items(STREAM_KEYS))) == (False, [])
+
+
+@pytest.fixture
+def read_keys(monkeypatch):
+    """The keys of streams that anyone has read."""
+    keys, decode = [], ConsumerKeys._decoded  # noqa: SLF001
+    monkeypatch.setattr(ConsumerKeys, "_decoded", lambda self, item: keys.append(item.key) or decode(self, item))
+    return keys
+
+
+@pytest.mark.parametrize("unordered", [False, True])
+def test_a_skip_beside_a_worker_reads_only_its_own_key(workers, client, read_keys, unordered):
+    append(client, ["bad", "good"] * 200)
+    workers.start(cook, attempts=1, unordered=unordered, retry_parked=None)
+    workers.until(lambda status: len(status.parked) == 200 and not status.lag)
+    read_keys.clear()
+    for revision in range(1, 100, 2):
+        workers.billing.skip(revision)
+    assert len(read_keys) <= 3 * 50
+    assert len(workers.status().parked) == 150
+
+
+@pytest.mark.slow
+def test_a_worker_commits_during_a_bulk_retry_and_reads_each_key_about_once(workers, client, monkeypatch, read_keys):
+    def handle(entry):
+        if not is_fixed:
+            raise GiveUp
+
+    def edit_keys(*arguments):
+        counts.append(len(workers.calls))
+        return edit(*arguments)
+
+    monkeypatch.setattr(edits, "_TURN_COUNT", 360)
+    monkeypatch.setattr(schedule, "COMMIT_COUNT", 100)
+    is_fixed, counts, edit = False, [], ConsumerKeys.edit_keys
+    append(client, ["bad"] * 6000)
+    workers.start(handle)
+    workers.until(lambda status: len(status.parked) == 6000)
+    is_fixed = True
+    read_keys.clear()
+    monkeypatch.setattr(ConsumerKeys, "edit_keys", edit_keys)
+    assert workers.billing.retry() == 6000
+    assert counts[-1] > 300, "without a commit, the worker stops after 100 calls"
+    eventually(lambda: len(workers.calls) == 6000, 60)
+    assert len(read_keys) < 4 * 6000

@@ -65,11 +65,11 @@ class FailsToStart(pykka.ThreadingActor):
         raise ConnectionError
 
 
-def test_a_new_worker_ends_the_old_ones_only_after_its_start_and_awaits_their_calls(cluster, workers, previous_release):
+def test_a_new_worker_ends_the_old_ones_only_after_its_start_and_awaits_their_calls(cluster, workers, release_14):
     cluster.start()
     workers.append(3, 2)
     keys = ConsumerKeys(workers.client.kv, "billing")
-    with previous_release.client(cluster) as old:
+    with release_14.client(cluster) as old:
         old(OLD_WORKER)
         eventually(lambda: old("sorted(seen)") == [3, 4, 5, 6] and workers.status().parked != [], 60)
         broken = FailsToStart.start()
@@ -90,7 +90,7 @@ def test_a_new_worker_ends_the_old_ones_only_after_its_start_and_awaits_their_ca
 
 
 def test_a_worker_awaits_the_upgrade_and_an_old_store_and_its_backup_resume_whole(
-    cluster, workers, previous_release, tmp_path, caplog
+    cluster, workers, release_14, tmp_path, caplog
 ):
     def check(workers):
         workers.until(lambda status: not status.lag and [each.revision for each in status.parked] == [7])
@@ -99,9 +99,9 @@ def test_a_worker_awaits_the_upgrade_and_an_old_store_and_its_backup_resume_whol
             (f"order/{number}", version) for number in (0, 2, 4) for version in (1, 2)
         }
 
-    cluster.start(release=previous_release)
+    cluster.start(release=release_14)
     workers.append(5, 2)
-    with previous_release.client(cluster) as old:
+    with release_14.client(cluster) as old:
         old(OLD_DEATHS)
     assert [each.revision for each in workers.status().parked] == [1, 5]
     take_backup(workers.client, cluster.name, tmp_path / "backup")

@@ -67,8 +67,11 @@ def test_fail_fast_raises_the_first_error_and_commits_the_finished_calls(workers
 
 
 @pytest.mark.parametrize("options", [{}, {"batch": 4}, {"time_limit": 60}, {"retry_parked": 60}], ids=str)
-def test_without_concurrency_a_lone_worker_keeps_the_order_of_the_log(workers, client, options):
-    errors = [ConnectionError] * 3
+@pytest.mark.parametrize(("serial", "failure_count"), [(False, 0), (True, 3)])
+def test_a_lone_worker_keeps_the_order_of_the_log_if_it_is_serial_or_nothing_fails(
+    workers, client, options, serial, failure_count
+):
+    errors = [ConnectionError] * failure_count
 
     def handle(work):
         if errors and any(entry.revision == 6 for entry in entries_of(work)):
@@ -76,7 +79,7 @@ def test_without_concurrency_a_lone_worker_keeps_the_order_of_the_log(workers, c
 
     for _ in range(3):
         workers.append(3, 2)
-    workers.drain(handle, **options)
+    workers.drain(handle, serial=serial, **options)
     assert [call[3:] for call in workers.calls] == [(entry.stream, entry.version) for entry in client.log()]
 
 

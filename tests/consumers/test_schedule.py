@@ -1,73 +1,27 @@
 """The schedule alone, without a thread or a clock."""
 
+import ast
 import sys
 from contextlib import suppress
+from pathlib import Path
 
 import pytest
 
 from redpaxos import GiveUp, Retry
+from redpaxos.consumers import reservations, shares
 from redpaxos.consumers import schedule as module
-from redpaxos.consumers import shares
 from redpaxos.consumers.backlog import State
-from redpaxos.consumers.job import checked_options
-from redpaxos.consumers.schedule import Schedule
+from redpaxos.consumers.reservations import Holds
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Failure, Record, Shard, Straggler, Suspect, shard_of
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Failure, Shard, Straggler, Suspect
 from redpaxos.paxos.values import ERASED, Entry
-
-EPOCH = 1000.0
-
-
-class Bench:
-    """A schedule that owns all shards of a log with one entry for each name in `streams`."""
-
-    def __init__(self, streams, suspects=(), **given):
-        self.log = [Entry(at, at, Ballot(1, "n1"), "", b"0", stream=name) for at, name in enumerate(streams, 1)]
-        self.schedule = Schedule(checked_options(follow=True, can_interrupt=False, **given), EPOCH)
-        self.now = 0.0
-        shards = [Shard(1, 7, suspects={}) for _ in range(SHARD_COUNT)]
-        for revision, suspect in dict(suspects).items():
-            shards[shard_of(streams[revision - 1])].suspects[revision] = suspect
-        self.record = Record("", shards)
-        self.schedule.stored_shards = shards
-        shares.adopt(self.schedule, self.record, 7, {}, self.now)
-        self.schedule.fresh.add_page(self.log, len(self.log) + 1, is_at_end=True)
-
-    def start(self):
-        schedule = self.schedule
-        schedule.wake(self.now)
-        while schedule.needs_read(self.now):
-            read = schedule.next_read()
-            schedule.add_read(read, self.log[read.start - 1 : read.end - 1], read.end)
-        entry = schedule.peek(self.now)
-        return entry and schedule.start(entry, self.now)
-
-    def drain(self, errors=()):
-        """Make calls until none can start, and return their revisions."""
-        revisions = []
-        while call := self.start():
-            revisions += [entry.revision for entry in call.entries]
-            error = next(filter(None, (dict(errors).get(entry.revision) for entry in call.entries)), None)
-            self.schedule.fail(call, error, self.now) if error else self.schedule.succeed(call, self.now)
-            self.schedule.uncommitted_count = 0
-            self.schedule.changed.clear()
-        return revisions
-
-    def state(self, name):
-        return self.schedule.backlogs[name].state
-
-    def positions(self):
-        """Return the position of each stream that a commit would store."""
-        shards = shares.own_shards(self.schedule, self.record, 10**6, self.now)
-        keys = {name: each for name, each in shares.take_changes(self.schedule).items() if each}
-        own = {name: each for shard in shards.values() for name, each in shard.stragglers.items()} | keys
-        return {each.stream: own.get(each.stream, shards[shard_of(each.stream)]).position for each in self.log}
+from tests.consumers.bench import EPOCH, Bench
 
 
-@pytest.mark.parametrize(("concurrency", "first", "later"), [(None, [1], [1, 2, 3]), (1, [1, 2], [1, 3])])
-def test_a_short_pause_delays_other_streams_only_without_concurrency(concurrency, first, later):
-    bench = Bench("aba", concurrency=concurrency)
-    assert (bench.drain({1: KeyError()}), bench.state("a")) == (first, State.PAUSED)
+@pytest.mark.parametrize(("serial", "first", "later"), [(True, [1], [1, 2, 3]), (False, [1, 2], [1, 3])])
+def test_a_pause_delays_other_streams_only_in_a_serial_consumer(serial, first, later):
+    bench = Bench("aba", serial=serial)
+    assert (bench.drain({1: KeyError()}), bench.state("*" if serial else "a")) == (first, State.PAUSED)
     bench.now = 1
     assert (bench.drain(), bench.schedule.backlogs) == (later, {})
 
@@ -90,11 +44,49 @@ def test_a_parked_stream_counts_its_backlog_and_is_retried_unless_it_has_given_u
     assert bench.drain() == retried
 
 
-def test_an_erased_entry_becomes_no_dead_letter():
-    bench = Bench("aa", attempts=1, dead_letter=print)
-    bench.schedule.fail(bench.start(), KeyError(), 0)
-    bench.log[0] = Entry(1, 1, Ballot(1, "n1"), "", ERASED, stream="a")
-    assert bench.drain() == [2]
+def test_a_dead_letter_takes_the_place_of_its_call_so_that_exceptions_cannot_pile_up():
+    bench = Bench("abc", attempts=1, concurrency=2, dead_letter=print)
+    letters = [bench.schedule.fail(bench.start(), KeyError(), 0) for _ in range(2)]
+    assert (bench.start(), list(bench.schedule.running)) == (None, letters)
+    bench.schedule.succeed(letters[0], 0)
+    assert bench.drain() == [3]
+
+
+@pytest.mark.parametrize("decision", [GiveUp(), Retry(after=3600)], ids=repr)
+def test_decisions_are_no_outage_and_are_not_slowed_by_one(decision):
+    bench = Bench("a" * 3000, unordered=True)
+    assert (
+        len(bench.drain(dict.fromkeys(range(1, 101), KeyError()) | dict.fromkeys(range(101, 3000), decision))) == 3000
+    )
+
+
+def test_an_outage_leaves_a_bounded_gap_between_calls_until_a_success():
+    bench = Bench("a" * 5000, unordered=True, attempts=1, retry_parked=None)
+    for _ in range(4000):
+        bench.now += 0.0201
+        bench.schedule.fail(bench.start(), KeyError(), bench.now)
+        bench.commit()
+    assert bench.start() is None
+    bench.now += 0.0201
+    assert len(bench.drain()) == 1000
+
+
+def test_an_entry_that_was_put_back_keeps_its_place_in_the_log_after_a_restart():
+    bench = Bench("ab")
+    bench.schedule.fresh.entries.popleft()
+    bench.schedule.restore("a", Straggler(1, 1, 1), 0, has_key=False)
+    assert (bench.schedule.peek(0), bench.drain()) == (None, [1, 2])
+
+
+@pytest.mark.parametrize(("failed_at", "retried_at"), [(-1, 10), (5, 65)], ids=["before the start", "after the start"])
+def test_a_move_brings_no_further_retry_of_a_parked_entry(failed_at, retried_at):
+    bench = Bench("a")
+    bench.schedule.fresh.entries.clear()
+    bench.now = 10
+    bench.schedule.restore("a", Straggler(1, 1, 1, Failure(1, "KeyError", time=EPOCH + failed_at)), 10, has_key=True)
+    while not bench.drain():
+        bench.now += 1
+    assert bench.now == retried_at
 
 
 def test_refused_dead_letters_starve_no_parked_stream_that_is_far_from_theirs():
@@ -105,9 +97,12 @@ def test_refused_dead_letters_starve_no_parked_stream_that_is_far_from_theirs():
         bench.now = step / 100
         if call := bench.start():
             revision = call.entries[0].revision
-            retried += [revision] * (call.attempt > 1 and call.cause is None)
-            bench.schedule.fail(call, KeyError(), bench.now) if revision in bad else bench.schedule.succeed(call, 0)
-            bench.schedule.uncommitted_count = 0
+            retried += [revision] * (call.attempt > 1)
+            if revision in bad:
+                bench.schedule.fail(bench.schedule.fail(call, KeyError(), bench.now), OSError(), bench.now)
+            else:
+                bench.schedule.succeed(call, 0)
+            bench.commit()
     assert retried.count(1000) >= 3
     assert len(retried) <= 30 * 20 + len(bad), "about 20 retries a second may fail"
 
@@ -169,13 +164,13 @@ def test_the_key_with_a_skip_stays_until_the_stored_shard_has_passed_the_entry(s
     bench = Bench("a", attempts=1)
     bench.drain({1: KeyError()})
     schedule = bench.schedule
-    schedule.stored_shards = [stale] * SHARD_COUNT
+    schedule.adopt_record([stale] * SHARD_COUNT, Holds())
     schedule.adopt_edit("a", schedule.backlogs["a"].straggler(), Straggler(2, 1), bench.now)
     shards = shares.own_shards(schedule, bench.record, 10**6, bench.now)
-    assert shares.take_changes(schedule) == {"a": Straggler(2, 1)}
-    schedule.stored_shards = [shards[number] for number in range(SHARD_COUNT)]
+    assert schedule.take_changes() == {"a": Straggler(2, 1)}
+    schedule.adopt_record([shards[number] for number in range(SHARD_COUNT)], Holds())
     schedule.sweep(bench.now)
-    assert shares.take_changes(schedule) == {"a": None}
+    assert schedule.take_changes() == {"a": None}
 
 
 def test_a_skip_that_arrives_late_is_no_retry_of_the_next_entry():
@@ -194,7 +189,7 @@ def test_the_pause_of_a_hanging_entry_doubles_each_time_that_its_worker_ends_fir
         bench.schedule.abandon(bench.start(), bench.now)
         bench.schedule.sweep(bench.now)
         assert bench.state("a") is State.HELD
-        bench.schedule.set_hung(set())
+        bench.schedule.adopt_record(bench.record.shards, Holds())
         bench.schedule.sweep(bench.now)
         bench.now += seconds
         assert bench.schedule.wake_time(bench.now) == bench.now
@@ -203,11 +198,15 @@ def test_the_pause_of_a_hanging_entry_doubles_each_time_that_its_worker_ends_fir
 def test_a_retry_of_an_erased_entry_waits_for_its_abandoned_call():
     bench = Bench("aa", time_limit=1)
     bench.schedule.abandon(call := bench.start(), 0)
+    bench.schedule.sweep(0)
     bench.log[0] = Entry(1, 1, Ballot(1, "n1"), "", ERASED, stream="a")
     assert bench.drain() == []
     bench.schedule.adopt_edit("a", bench.schedule.backlogs["a"].straggler(), Straggler(1, 2), 0)
     assert (bench.drain(), bench.state("a")) == ([], State.HELD)
     bench.schedule.fail(call, KeyError(), 0)
+    held = bench.schedule.backlogs["a"].straggler()
+    bench.schedule.adopt_record(bench.record.shards, Holds())
+    bench.schedule.adopt_edit("a", held, reservations.after(bench.schedule.outcomes[0], held, [1]), 0)
     bench.now = 1
     assert bench.drain() == [2]
 
@@ -218,7 +217,7 @@ def test_suspects_run_in_groups_and_those_of_a_dead_group_run_alone():
         assert len(list(iter(bench.start, None))) == count
 
 
-@pytest.mark.parametrize("options", [{"attempts": 1}, {"attempts": 1, "concurrency": 1}, {"concurrency": 1}], ids=str)
+@pytest.mark.parametrize("options", [{"attempts": 1}, {}], ids=str)
 def test_slow_retries_get_a_fifth_of_the_time_while_new_entries_wait(options):
     bench = Bench([f"dead/{number}" for number in range(40)], **options)
     bench.drain(dict.fromkeys(range(1, 41), OSError()))
@@ -269,3 +268,18 @@ def test_ctrl_c_at_any_line_leaves_no_position_beyond_an_unhandled_entry(options
         sys.settrace(tracer)
         positions = bench.positions()
         assert [each for each in bench.log if each.revision < positions[each.stream] and each not in done] == []
+
+
+def test_only_the_schedule_writes_its_fields():
+    def is_field(node):
+        return isinstance(node, ast.Attribute) and ast.unparse(node.value).endswith("schedule")
+
+    def writes(node):
+        if isinstance(node, ast.Call) and isinstance(node.func, ast.Attribute) and is_field(node.func.value):
+            return node.func.attr in ("add", "append", "clear", "discard", "extend", "pop", "remove", "update")
+        is_written = isinstance(getattr(node, "ctx", None), ast.Store | ast.Del)
+        return is_written and is_field(node.value if isinstance(node, ast.Subscript) else node)
+
+    assert writes(ast.parse("self.schedule.changed = 1").body[0].targets[0])
+    trees = {path.name: ast.parse(path.read_text()) for path in Path(module.__file__).parent.glob("*.py")}
+    assert [(name, each.lineno) for name, tree in trees.items() for each in ast.walk(tree) if writes(each)] == []

@@ -83,7 +83,7 @@ def test_three_killers_cost_four_deaths_each_at_most(workers, caplog, options, a
 def test_a_retry_of_a_parked_entry_that_kills_its_workers_ends_the_retries(workers):
     workers.append(3)
     workers.drain(lambda entry: 1 / (entry.revision - 2), attempts=1)
-    assert deaths_until_done(workers, {2}, concurrency=2, retry_parked=SECONDS) == [2, 2, 2]
+    assert deaths_until_done(workers, {2}, concurrency=2, retry_parked=SECONDS) == [2, 2, 2, 2]
     assert workers.status().parked[0].error == "workers lost while handling this entry: 2"
 
 
@@ -116,7 +116,7 @@ def test_a_long_suspect_delays_the_other_streams_only_for_its_time_alone(workers
     store(client, suspects={number: {1: Suspect(death_count=1)}})
     workers.start(lambda entry: entry.revision == 1 and released.wait(), concurrency=4)
     eventually(lambda: len(workers.calls) == 19, 20)
-    eventually(lambda: record_of(client).shards[number].recorded[1] == Suspect(2, 1, is_slow=True))
+    eventually(lambda: record_of(client).shards[number].recorded[1] == Suspect(2, is_slow=True))
 
 
 def test_recorded_calls_run_concurrently(workers, client):

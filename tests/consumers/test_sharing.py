@@ -44,7 +44,7 @@ def test_shards_that_move_away_and_back_repeat_nothing(workers):
 
 
 @pytest.mark.slow
-def test_32_slow_workers_all_get_an_equal_share_and_commit_without_conflicts(workers, client):
+def test_32_slow_workers_all_get_an_equal_share_and_write_little(workers, client):
     keys = ConsumerKeys(client.kv, "billing")
     for _ in range(32):
         workers.start(lambda entry: time.sleep(0.02))

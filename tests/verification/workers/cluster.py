@@ -1,18 +1,19 @@
 """A model of the cluster, with the methods of the client that a consumer uses. Every request takes time."""
 
+from collections import Counter
 from functools import partial
 from math import inf
 from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.errors import HistoryLostError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.locks.claims import guard_for
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.kv.conditions import holds
 from redpaxos.paxos.machines.kv.consumers import CLAIMS, SHARD_COUNT, SHARED, STREAM_KEYS, shard_of
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
-from redpaxos.paxos.machines.kv.messages import Branch, Delete, Item, Put, Transaction
+from redpaxos.paxos.machines.kv.messages import Branch, Change, Delete, Item, Put, Transaction
 from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.values import ERASED, Entry
 from tests.verification.workers.loop import Bell, Process
@@ -35,10 +36,13 @@ class Log:
         self.entries = []
         self.page_count = loop.rng.choice((2, 7, 100))
         self.bells = []  # Those of the readers that wait for an entry.
+        self._versions = Counter()
 
     def append(self, stream):
         revision = len(self.entries) + 1
-        self.entries.append(Entry(revision, revision, Ballot(1, "n1"), "", b"0", stream=stream))
+        self._versions[stream] += 1
+        entry = Entry(revision, revision, Ballot(1, "n1"), "", b"0", stream=stream, version=self._versions[stream])
+        self.entries.append(entry)
         while self.bells:
             self.bells.pop().ring()
         return self.entries[-1]
@@ -55,6 +59,18 @@ class Log:
     def log_pages(self, start, **selection):
         return _Pages(self, start, **selection)
 
+    def stream_page(self, name, version, limit):
+        _travel(self.loop)
+        left = [each for each in self.entries if each.stream == name][version - 1 :]
+        entries = left[: min(limit, self.page_count)]
+        following = version + len(entries) if len(left) > len(entries) else 0
+        page = SimpleNamespace(entries=entries, next_position=following, end_revision=self.end_revision())
+        _travel(self.loop)
+        return page
+
+    def confirmed_selection(self, selection, *_):
+        return SimpleNamespace(entries=self.entries[selection.position - 1 :][: selection.limit])
+
 
 class _Pages:
     def __init__(self, log, start, *, prefix, limit, follow, unwanted_shards=(), shards_by_revision=False, **_):
@@ -65,12 +81,14 @@ class _Pages:
         self._log, self._position, self._limit, self._follows, self._is_wanted = log, start, limit, follow, is_wanted
         self._bell = Bell(log.loop)
         self.stop = self._bell.ring
+        self._is_first = True
 
     def __next__(self):
         log, start = self._log, self._position
-        if self._follows and start == log.end_revision():
+        if self._follows and start == log.end_revision() and not self._is_first:
             log.bells.append(self._bell)
             self._bell.sleep(4.0)
+        self._is_first = False
         _travel(log.loop)
         end = log.end_revision()
         self._position = min(end, start + log.page_count)
@@ -94,6 +112,8 @@ class Store:
         self._page_count = loop.rng.choice((3, 1000, 1000))
         self._shared_revision = 0
         self._watches = []
+        self._changes = []
+        self._history_count = loop.rng.choice((5, 10_000))
 
     def client(self, process):
         """Return a process's KeyValueStore."""
@@ -107,19 +127,26 @@ class Store:
             seconds=lambda _: 1e6,
             start=self._watch,
         )
-        return SimpleNamespace(session=SimpleNamespace(thread=thread), get=self.get, ls=self._ls, call=self._call)
+        session = SimpleNamespace(thread=thread)
+        return SimpleNamespace(session=session, get=self.get, ls=self._ls, watch=self._changes_of, call=self._call)
 
     def get(self, key, timeout):
         _travel(self.loop)
         return self.items.get(key)
 
-    def _ls(self, first, timeout, end=None, after=""):
+    def _ls(self, first, timeout, end=None, after=None, limit=1000):
         _travel(self.loop)
-        keys = sorted(key for key in self.items if max(first, after + "\0") <= key < (end or first + "\x7f"))
-        items = [self.items[key] for key in keys[: self._page_count]]
+        keys = sorted(key for key in self.items if max(first, (after or "") + "\0") <= key < (end or first + "\x7f"))
+        items = [self.items[key] for key in keys[: min(limit, self._page_count)]]
         page = SimpleNamespace(items=items, more=len(keys) > len(items), revision=self.revision)
         _travel(self.loop)
         return page
+
+    def _changes_of(self, key, revision, timeout):
+        _travel(self.loop)
+        if revision < self.revision - self._history_count:
+            raise HistoryLostError(revision)
+        yield from [each for each in self._changes if each.key == key and each.revision >= revision]
 
     def _call(self, transaction, timeout):
         _travel(self.loop)
@@ -152,6 +179,7 @@ class Store:
             if isinstance(write, Put):
                 old = items.get(write.key) or Item(write.key, b"", 0, self.revision, 0)
                 items[write.key] = replace(old, value=write.value, revision=self.revision, version=old.version + 1)
+                self._changes.append(Change(self.revision, write.key, write.value))
             else:
                 for key in [key for key in items if key.startswith(write.key)] if write.prefix else [write.key]:
                     items.pop(key, None)

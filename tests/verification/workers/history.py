@@ -1,16 +1,15 @@
 """What the handler and the operator have seen, and the rules that this must obey. It knows nothing of a schedule.
 
-A *lane* is a stream or, for an unordered consumer, a single entry. An entry is *finished* once it is handled, taken as
-a dead letter, skipped or erased.
+A *lane* is a stream, a single entry of an unordered consumer, or the whole log of a serial one. An entry is *finished*
+once it is handled, taken as a dead letter, skipped or erased.
 
 loss       No stored position is beyond an unfinished entry.
-order      A call follows the earlier entries of its lane and, without concurrency, of the log.
+order      A call follows the earlier entries of its lane. Until something fails, a lone worker keeps the log's order.
 overlap    A lane has one call at a time, unless a worker is lost or an operator skips a running call.
-delay      With concurrency and a free caller, a new entry waits for no other lane, unless there was a fault.
 repeats    Only the recent successes of a lost worker are repeated, and only a bounded number.
 attempts   Failures count across workers, and Retry, GiveUp and a skip are obeyed.
 parking    Only an entry without attempts left is parked, or becomes a dead letter.
-deaths     A killer costs few deaths, and few deaths park nothing.
+deaths     A killer costs few deaths, few deaths park nothing, and a killer gets no quick innocent entry parked.
 """
 
 from collections import Counter, defaultdict
@@ -20,17 +19,18 @@ from math import inf
 
 import msgspec
 
-from redpaxos import GiveUp, Retry
+from redpaxos import GiveUp
 from redpaxos.consumers.failures import DEATHS
-from redpaxos.paxos.machines.kv.consumers import STREAM_KEYS, Straggler, shard_of
+from redpaxos.paxos.machines.kv.consumers import STREAM_KEYS, Kind, Straggler
 from redpaxos.paxos.machines.kv.stored_consumers import consumers_in
 
 RECENT_SECONDS = 2.5
 """How long a worker may take to commit an outcome, or to follow an operator."""
 LONG_SECONDS = 3.0
-"""A longer pause lets other streams pass."""
+"""A longer pause is no lag."""
+ALONE_SECONDS = 1.0
+"""How long a suspect runs alone."""
 
-_DELAY_SECONDS = 2.5
 _decode_straggler = msgspec.msgpack.Decoder(Straggler).decode
 
 
@@ -60,24 +60,28 @@ class History:
         self.retried_at = defaultdict(lambda: -inf)  # By stream, likewise.
         self.lost_at = {}  # By claim.
         self.death_count = 0  # The lost claims of workers that were not stopping.
-        self.disturbed_at = 0.0  # The end of the last fault.
+        self.accident_count = 0  # Those of them that no entry has caused.
         self.is_shared = False  # Whether two workers have divided the shards. A dead one counts for its ttl.
+        self.has_failed = False  # Whether a call has failed or has been overdue.
+        self.killers = set()  # The revisions of the entries that may kill.
+        # As stored: the revisions of the suspects, the lanes that have failed, and whether a worker is blocked.
+        self.suspects = set()
+        self.failing = set()
+        self.is_blocked = False
         self._loop = loop
         self._require = loop.require
         self._options = options
-        self._repeat_count = commit_count + (options.concurrency or 1) * (options.batch or 1)
+        self._repeat_count = commit_count + options.concurrency * (options.batch or 1)
         self._streams = {}
-        self._appended_at = {}
         self._repeats = Counter()  # By claim.
         self._kills = Counter()  # By revision.
-        self._suspects = set()  # As stored. A recorded call need not have begun.
 
     def add(self, entry):
-        lane = f"{entry.revision}/{entry.stream}" if self._options.is_unordered else entry.stream
+        lanes = {Kind.ORDERED: entry.stream, Kind.UNORDERED: f"{entry.revision}/{entry.stream}", Kind.SERIAL: "*"}
+        lane = lanes[self._options.kind]
         self.lanes[lane].append(entry.revision)
         self.lane_of[entry.revision] = lane
-        self._streams[entry.revision] = entry.stream
-        self._appended_at[entry.revision] = self._loop.now
+        self._streams[entry.revision] = "*" if lane == "*" else entry.stream
 
     def unfinished(self, lane):
         return [each for each in self.lanes[lane] if each not in self.finished and each not in self.skipped_at]
@@ -97,13 +101,10 @@ class History:
         self._require(len(revisions) <= (self._options.batch or 1), "order", f"the batch {revisions} is too long")
         self._require(call.claim.exists, "overlap", f"{revisions} is called without a claim")
         for index, revision in enumerate(revisions):
-            self._check_delay(revision)
             self._check_order(revision, revisions[:index])
             self._check_overlap(call, revision)
             self._check_repeat(revision)
             self._check_attempt(call, revision)
-            if revision in self._suspects:  # A fault lasts while the other lanes wait for its suspects.
-                self.disturbed_at = max(self.disturbed_at, self._loop.now)
             self.calls[revision].append(call)
         self.running.append(call)
         return call
@@ -111,6 +112,7 @@ class History:
     def end(self, call, error):
         self.running.remove(call)
         call.ended, call.error, call.is_done = self._loop.now, error, True
+        self.has_failed |= error is not None or self.is_overdue(call)
         if error is None:
             self.finished.update(call.revisions)
 
@@ -125,21 +127,18 @@ class History:
         So does a call that a deploy has ended, because the next worker takes that for no death, and records nothing.
         """
         calls = self.calls[revision]
-        ended = [call for call in calls if call.is_done or self._is_overdue(call) or call.worker.stopped_at < inf]
+        ended = [call for call in calls if call.is_done or self.is_overdue(call) or call.worker.stopped_at < inf]
         key = revision, self.retried_at[self._streams[revision]], len(ended)
         self._kills[key] += 1
         most = min(self._options.attempts + 2, 4)
         self._require(self._kills[key] <= most, "deaths", f"{revision} has killed over {most} workers")
 
     def _check_order(self, revision, earlier):
-        lane = self.lane_of[revision]
-        lanes = [lane]
-        if not self._options.concurrency:
-            lanes += [each for each in self.lanes if not self.is_shared or shard_of(each) == shard_of(lane)]
-        for other in lanes:
-            passed = [each for each in self.unfinished(other) if each < revision and each not in earlier]
-            may_pass = passed and other != lane and any(map(self._may_be_set_aside, self.lanes[other]))
-            self._require(not passed or may_pass, "order", f"{revision} is called before {passed}")
+        has_failed = self.has_failed or self.lost_at or any(map(self.is_overdue, self.running))
+        is_lone = self._options.concurrency == 1 and not (self.is_shared or has_failed or self.is_blocked)
+        for lane in self.lanes if is_lone else [self.lane_of[revision]]:
+            passed = [each for each in self.unfinished(lane) if each < revision and each not in earlier]
+            self._require(not passed, "order", f"{revision} is called before {passed}")
 
     def _check_overlap(self, call, revision):
         for other in self.running:
@@ -148,27 +147,14 @@ class History:
             # An abandoned call holds only its own entries. A loss repeats earlier ones, and a skip passes it.
             is_passed = any(each in self.skipped_at for each in shared) or (is_lost and revision not in shared)
             is_allowed = not shared or (is_lost and other.worker is not call.worker)
-            is_allowed |= is_passed and self._is_overdue(other)
+            is_allowed |= is_passed and self.is_overdue(other)
             self._require(is_allowed, "overlap", f"{revision} is called during the call for {other.revisions}")
-
-    def _check_delay(self, revision):
-        since = self._loop.now - _DELAY_SECONDS
-        is_calm = max([self.disturbed_at, *self.lost_at.values()]) < since - RECENT_SECONDS
-        if self.calls[revision] or self._appended_at[revision] > since or not is_calm:
-            return
-        earlier = [self.calls[each] for each in self.lanes[self.lane_of[revision]] if each < revision]
-        if all(calls and calls[-1].ended < since and calls[-1].is_done and not calls[-1].error for calls in earlier):
-            recent = {call for calls in self.calls.values() for call in calls if call.ended > since}
-            busy_count = (
-                sum(min(each.ended, self._loop.now) - max(each.began, since) for each in recent) / _DELAY_SECONDS
-            )
-            self._require(busy_count >= self._options.concurrency / 2, "delay", f"{revision} has waited for long")
 
     def _check_repeat(self, revision):
         last = self.calls[revision][-1] if self.calls[revision] else None
         if last is None or not last.is_done or last.error is not None:
             return
-        self._repeats[last.claim] += not self._is_overdue(last)
+        self._repeats[last.claim] += not self.is_overdue(last)
         self._require(self._may_be_forgotten(last), "repeats", f"{revision} has succeeded at {last.ended:.3f} s")
         self._require(self._repeats[last.claim] <= self._repeat_count, "repeats", "a loss repeats too many entries")
 
@@ -191,27 +177,22 @@ class History:
         is_next = last.attempt < call.attempt <= last.attempt + len(calls) - calls.index(last)
         self._require(is_next, "attempts", f"{revision} has attempt {call.attempt} after {last.attempt}")
         # A hang parks an entry that has attempts left, and each retry of a parked entry is its last attempt.
-        has_hung = any(self._is_overdue(each) and each.ended > since - RECENT_SECONDS for each in calls)
+        has_hung = any(self.is_overdue(each) and each.ended > since - RECENT_SECONDS for each in calls)
         if self._options.dead_letter is None or not (has_hung or self._is_last(last)):
             pause_seconds = inf if isinstance(last.error, GiveUp) else getattr(last.error, "after", 0.0)
             self._require(now >= last.ended + pause_seconds, "attempts", f"{revision} ignores {last.error!r}")
 
-    def _is_overdue(self, call):
+    def is_overdue(self, call):
         return 0 < self._options.limit_seconds <= min(call.ended, self._loop.now) - call.began + 0.05
 
     def _is_last(self, call):
         """Return whether a call may have used up the attempts of its entries."""
         was_last = call.attempt >= self._options.attempts or isinstance(call.error, GiveUp)
-        return self._is_overdue(call) or (call.error is not None and len(call.revisions) == 1 and was_last)
-
-    def _may_be_set_aside(self, revision):
-        calls = self.calls[revision]
-        is_long = any(isinstance(each.error, Retry) and each.error.after > LONG_SECONDS for each in calls)
-        return is_long or any(map(self._is_last, calls)) or self.death_count > 1
+        return self.is_overdue(call) or (call.error is not None and len(call.revisions) == 1 and was_last)
 
     def _may_be_forgotten(self, call):
         """Return whether the outcome of a call may have been lost with its worker."""
-        has_left = self._is_overdue(call) and not call.claim.exists
+        has_left = self.is_overdue(call) and not call.claim.exists
         return has_left or self.lost_at.get(call.claim, inf) < call.ended + RECENT_SECONDS
 
     # ---- the stored state --------------------------------------------------------------------------------------------
@@ -220,13 +201,15 @@ class History:
         """Check the keys after a write. Any write may be the last of its worker."""
         (stored,) = consumers_in(item for key, item in sorted(items.items()) if key < STREAM_KEYS)
         record = stored.record
-        self._suspects = {revision for shard in record.shards for revision in shard.suspects}
+        self.suspects = {revision for shard in record.shards for revision in shard.suspects}
+        self.is_blocked = stored.blocked_count > 0
         pairs = [
             (key.removeprefix(STREAM_KEYS).split("/", 2)[2], _decode_straggler(item.value))
             for key, item in items.items()
             if key > STREAM_KEYS
         ]
         pairs += [*record.unsaved.items(), *(pair for shard in record.shards for pair in shard.stragglers.items())]
+        self.failing = {lane for lane, straggler in pairs if straggler.failure is not None}
         positions = {}
         for lane, straggler in pairs:
             positions[lane] = max(positions.get(lane, 0), straggler.position)
@@ -241,7 +224,10 @@ class History:
     def _check_parked(self, straggler):
         revision = straggler.position
         if straggler.error.startswith(DEATHS):
-            least = min(self._options.attempts + 1, 3)
+            least = min(self._options.attempts + 2, 4)
             self._require(self.death_count >= least, "deaths", f"{self.death_count} deaths have parked {revision}")
+            is_long = any(min(each.ended, self._loop.now) > each.began + ALONE_SECONDS for each in self.calls[revision])
+            may_be_blamed = revision in self.killers or self.accident_count or is_long
+            self._require(may_be_blamed, "deaths", f"the innocent {revision} is parked as a killer")
         elif straggler.error:
             self._require(any(map(self._is_last, self.calls[revision])), "parking", f"{revision} has attempts left")

@@ -5,6 +5,11 @@ bad entries remain, and these rules must come to hold. In the third, everything 
 
 progress   Each lane is finished, in a call, or parked for a reason that lasts, unless the consumer says it is blocked.
 counts     The status has the right number of entries behind each parked one.
+
+Throughout the run, this one holds:
+
+sharing    No entry waits for two seconds while a worker has a free call, unless its lane is running or has failed, an
+           outage limits the calls, a worker is blocked, or a fault or a lost worker's ttl is not over.
 """
 
 from contextlib import suppress
@@ -15,23 +20,25 @@ from random import Random
 from unittest.mock import patch
 
 from redpaxos import GiveUp, Retry
-from redpaxos.consumers import Consumer, shares
+from redpaxos.consumers import Consumer, pace
 from redpaxos.consumers.calling import Handler
 from redpaxos.consumers.failures import DEATHS, log
 from redpaxos.consumers.job import Job, checked_options
 from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.consumers.schedule import Schedule
 from redpaxos.consumers.worker import Worker
 from redpaxos.errors import NotDoneError, RejectedError
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Record, Shard
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Kind, Record, Shard
 from redpaxos.rpc.futures import Reply
 from redpaxos.simulation.scenarios.limits import overridden
 from tests.simulation.models.verdict import Verdict
 from tests.verification.workers.cluster import NAME, TTL_SECONDS, Claim, Log, Store
-from tests.verification.workers.history import LONG_SECONDS, RECENT_SECONDS, History
+from tests.verification.workers.history import ALONE_SECONDS, LONG_SECONDS, RECENT_SECONDS, History
 from tests.verification.workers.loop import Bell, Lock, Loop, Process
 
 _LIMIT_SECONDS = 0.5
 _PHASE_SECONDS = 120.0
+_WAIT_SECONDS = 2.0
 # What a call for a bad entry can do: how long it takes, and what it raises.
 _OUTCOMES = {
     "succeeds": (0.01, None),
@@ -42,7 +49,10 @@ _OUTCOMES = {
     "gives up": (0.01, GiveUp),
     "succeeds late": (3.0, None),
     "fails late": (1.5, ConnectionError),
+    "takes long": (8.0, None),
+    "gives up late": (5.0, GiveUp),
     "kills": (0.01, None),
+    "kills late": (1.5, None),
 }
 
 
@@ -52,18 +62,14 @@ class _Job(Job):
 
 
 # The order of a set differs between processes, and would change the timing of a run.
-class _Keys(ConsumerKeys):
-    def named_keys(self, record, names, timeout):
-        return super().named_keys(record, sorted(names), timeout)
-
-
 class _Backlogs(set):
     def copy(self):
         return sorted(self, key=attrgetter("name"))
 
 
-def _sorted_changes(take_changes, schedule):
-    return dict(sorted(take_changes(schedule).items()))
+class _Schedule(Schedule):
+    def take_changes(self):
+        return dict(sorted(super().take_changes().items()))
 
 
 class _Worker:
@@ -78,14 +84,15 @@ class _Worker:
         options = run.options
         if options.dead_letter is not None:
             options = options._replace(dead_letter=partial(run.take_letter, self))
-        self._worker = Worker(_Job(_Keys(run.store.client(self.process), NAME), run.log, options, 5.0), Reply(), 5.0)
+        keys = ConsumerKeys(run.store.client(self.process), NAME)
+        self._worker = Worker(_Job(keys, run.log, options, 5.0), Reply(), 5.0)
         self.dispatcher = dispatcher = self._worker.dispatcher
         dispatcher.lock = Lock(run.loop)
         dispatcher.schedule.keyless = _Backlogs()
         dispatcher.on_abandoned = partial(run.loop.spawn, self._make_calls)
         self._handler = Handler(dispatcher, partial(run.handle, self))
         keep_time = partial(self._worker.clock.run, self._worker.ended)
-        for act in (self._serve, keep_time, *[self._make_calls] * (options.concurrency or 1)):
+        for act in (self._serve, keep_time, *[self._make_calls] * options.concurrency):
             run.loop.spawn(act, self.process)
 
     def stop(self):
@@ -94,14 +101,14 @@ class _Worker:
         self.dispatcher.stopped.finish()
         self.dispatcher.halted.finish()
         self._worker._bell.ring()  # noqa: SLF001
-        self._loop.spawn(self.kill, Process(-1), after=2.0)
+        self._loop.spawn(self.kill, Process(-1), after=self._run.rng.choice((2.0, 10.0)))
 
-    def kill(self):
+    def kill(self, *, is_accident=True):
         if not self.process.is_dead:
-            self.cut_off(inf)
+            self.cut_off(inf, is_accident=is_accident)
             self._exit()
 
-    def cut_off(self, seconds):
+    def cut_off(self, seconds, *, is_accident=True):
         """Fail all requests for longer than the ttl."""
         history, claim, now = self._run.history, self.claim, self._loop.now
         if self.process.silent_since < inf:
@@ -110,7 +117,9 @@ class _Worker:
         self._loop.spawn(partial(setattr, self.process, "silent_since", inf), self.process, after=seconds)
         if claim is not None and claim.exists:
             history.lost_at[claim] = now
-            history.death_count += now < self.stopped_at + 1.5
+            is_death = now < self.stopped_at + 1.5
+            history.death_count += is_death
+            history.accident_count += is_death and is_accident
             self._loop.spawn(claim.give_up, Process(-1), after=TTL_SECONDS)
 
     def die_after(self, transaction):
@@ -144,7 +153,8 @@ class _Run:
         self.loop = Loop(rng)
         self.log = Log(self.loop)
         self.store = Store(self.loop, lambda: self.history.check_stored(self.store.items))
-        concurrency = rng.choice((None, None, 1, 3, 8))
+        kind = rng.choice([Kind.ORDERED] * 5 + [Kind.UNORDERED] * 2 + [Kind.SERIAL])
+        concurrency = None if kind is Kind.SERIAL else rng.choice((None, None, 3, 8))
         has_limit = rng.random() < 0.4
         self.options = checked_options(
             follow=True,
@@ -154,12 +164,13 @@ class _Run:
             time_limit=_LIMIT_SECONDS if has_limit else None,
             max_calls=rng.choice((None, (concurrency or 1) + 2)),
             retry_parked=rng.choice((None, 0.3, 2)),
-            unordered=rng.random() < 0.2,
+            unordered=kind is Kind.UNORDERED,
+            serial=kind is Kind.SERIAL,
             dead_letter=rng.choice((None, None, print)),
             can_interrupt=True,
         )._replace(abandons=has_limit)
         self._commit_count = rng.choice((6, 1000))
-        self._wanted_count = rng.choice((1, 1, 2, 3))
+        self._wanted_count = rng.choice((1, 2, 2, 3, 5))
         self.history = History(self.loop, self.options, self._commit_count)
         self._operator = Consumer(self.store.client(Process(-1)), self.log, NAME)
         self._streams = [f"order/{number}" for number in range(rng.choice((1, 3, 12)))]
@@ -168,11 +179,12 @@ class _Run:
         self._plans = {}  # By revision: the outcomes of a bad entry's next calls. The last one repeats.
         self._workers = []
         self._is_fixed = False
+        self._disturbed_until = 0.0  # The end of the last fault that delays a worker's commits.
 
     def stand_ins(self):
         """Return the clocks, threads and limits of this run. Small limits are reached by a few entries."""
         loop, choice = self.loop, self.rng.choice
-        timed = ("clock", "dispatcher", "failures", "feed", "tenure", "worker")
+        timed = ("clock", "dispatcher", "edits", "failures", "feed", "tenure", "worker")
         stand_ins = [
             *((module, "monotonic", lambda: loop.now) for module in timed),
             *((module, "Bell", partial(Bell, loop)) for module in ("clock", "feed", "worker")),
@@ -180,20 +192,21 @@ class _Run:
             ("dispatcher", "_HUNG", {}),
             ("feed", "start_thread", lambda _, act: loop.spawn(act)),
             ("feed", "never_ends_silently", lambda function: function),
-            ("shares", "take_changes", partial(_sorted_changes, shares.take_changes)),
+            ("dispatcher", "Schedule", _Schedule),
             ("retries", "FIRST_PAUSE_SECONDS", 0.05),
             ("retries", "_LONG_SECONDS", LONG_SECONDS),
             ("retries", "_DAY_SECONDS", 8),
-            ("search", "ALONE_SECONDS", 1.0),
+            ("search", "ALONE_SECONDS", ALONE_SECONDS),
             ("search", "_UNGROUPED_COUNT", choice((2, 8))),
             ("pace", "_OUTAGE_COUNT", choice((3, 100))),
             ("schedule", "COMMIT_COUNT", self._commit_count),
             ("schedule", "WAITING_BYTES", choice((2000, 8000, 10**7))),
-            ("schedule", "_NEAR_COUNT", choice((2, 500))),
+            ("gaps", "_NEAR_COUNT", choice((2, 500))),
             ("schedule", "_READY_COUNT", choice((2, 100))),
             ("mirror", "BATCH_COUNT", choice((1, 120))),
             ("edits", "BATCH_COUNT", choice((2, 120))),
-            ("keys", "_NAMED_COUNT", choice((1, 10))),
+            ("edits", "_TURN_COUNT", choice((2, 1000))),
+            ("keys", "_SPARE_COUNT", choice((1, 8))),
             ("tenure", "_STRAGGLER_BYTES", choice((100, 10**5))),
         ]
         return [(f"redpaxos.consumers.{module}", name, value) for module, name, value in stand_ins]
@@ -210,10 +223,10 @@ class _Run:
             self.loop.sleep(1.0)
         seconds, error_type = _OUTCOMES.get(outcome, _OUTCOMES["fails"])
         self.loop.sleep(seconds * self.rng.uniform(0.5, 1))
-        if outcome == "kills":
+        if outcome.startswith("kills"):
             if worker.stopped_at == inf and call.claim not in self.history.lost_at:
                 self.history.note_kill(bad[0])
-            worker.kill()
+            worker.kill(is_accident=False)
             self.loop.sleep(inf)
         self._end(call, error_type and error_type())
 
@@ -231,6 +244,8 @@ class _Run:
         entry = self.log.append(stream)
         self.history.add(entry)
         self._plans[entry.revision] = list(plan) or ["succeeds"]
+        if any(each.startswith("kills") for each in plan):
+            self.history.killers.add(entry.revision)
         return entry.revision
 
     def _publish(self):
@@ -278,12 +293,17 @@ class _Run:
         self._any_worker().cut_off(TTL_SECONDS + self.rng.uniform(0.1, 1))
 
     def _delay_a_write(self):
-        self._any_worker().process.faults = [self.store.delay, *[self.store.execute] * self.rng.randrange(3)]
+        self._any_worker().process.faults = [self._delay, *[self.store.execute] * self.rng.randrange(3)]
+
+    def _delay(self, transaction):
+        self._disturbed_until = self.loop.now + 1.5
+        self.store.delay(transaction)
 
     def _retry(self, stream=None):
+        if self.options.kind is Kind.SERIAL:
+            stream = "*"
         streams = [stream] if stream else [each.stream for each in self.log.entries]
         self.history.retried_at |= dict.fromkeys(streams, inf)
-        self.history.disturbed_at = max(self.history.disturbed_at, self.loop.now)
         self._operator.retry(stream)
         self.history.retried_at |= dict.fromkeys(streams, self.loop.now)
 
@@ -315,7 +335,9 @@ class _Run:
     # ---- the phases --------------------------------------------------------------------------------------------------
 
     def play(self):
-        self._operator._keys.create(Record("", [Shard(1)] * SHARD_COUNT, self.options.is_unordered), 5.0)  # noqa: SLF001
+        record = Record("", [Shard(1)] * SHARD_COUNT).with_kind(self.options.kind)
+        self._operator._keys.create(record, 5.0)  # noqa: SLF001
+        self.loop.spawn(self._watch_sharing)
         self._disturb()
         self._await(self._why_unsettled)
         self._probe()
@@ -333,14 +355,40 @@ class _Run:
         self.fill()
         for event in rng.choices([self._publish] * 3 + rng.sample(faults, rng.randint(1, 6)), k=20):
             self.loop.sleep(rng.choice((0.02, 0.3, 1.5)) * rng.random())
-            if event not in (self._publish, self._hang):
-                lasts = event in (self._fill_the_store, self._crash_in_a_commit, self._delay_a_write)
-                self.history.disturbed_at = max(self.history.disturbed_at, inf if lasts else self.loop.now)
             event()
         for worker in self._workers:
             worker.process.faults.clear()
-        if self.store.room_count == inf:
-            self.history.disturbed_at = min(self.history.disturbed_at, self.loop.now)
+
+    def _watch_sharing(self):
+        since = {}  # By revision: from when it has waited without a break.
+        while True:
+            self.loop.sleep(0.1)
+            since = {each: since.get(each, self.loop.now) for each in self._needlessly_waiting()}
+            for revision, began in since.items():
+                self.loop.require(self.loop.now < began + _WAIT_SECONDS, "sharing", f"{revision} waits needlessly")
+
+    def _needlessly_waiting(self):
+        """Return the entries that a worker with a free call could start."""
+        history = self.history
+        is_lost = any(claim.exists for claim in history.lost_at)
+        if is_lost or history.is_blocked or self.loop.now < self._disturbed_until:
+            return []
+        workers = self._staying()
+        counts = [each.dispatcher.schedule._pace.failure_count for each in workers]  # noqa: SLF001
+        if max(counts, default=0) >= pace._OUTAGE_COUNT or not any(map(self._has_free_call, workers)):  # noqa: SLF001
+            return []
+        busy = {history.lane_of[each] for call in history.running for each in call.revisions}
+        busy |= history.failing | {history.lane_of[each] for each in history.suspects}
+        return [left[0] for lane in history.lanes if lane not in busy and (left := history.unfinished(lane))]
+
+    def _has_free_call(self, worker):
+        """Return whether a worker could start a call. One that calls a suspect starts no other."""
+        history, options = self.history, self.options
+        calls = [each for each in history.running if each.worker is worker]
+        count = sum(not history.is_overdue(each) for each in calls)
+        is_searching = bool(calls and worker.dispatcher.schedule.search.suspects)
+        is_limited = count >= options.concurrency or 0 < options.max_calls <= len(calls)
+        return worker.process.silent_since == inf and not (is_limited or is_searching)
 
     def _await(self, find_problem):
         """Wait while entries get finished, because the pauses of a long stream can add up to any time."""

@@ -14,7 +14,7 @@ from redpaxos.paxos.machines.kv.old_consumers import OLD_PROGRESS, OLD_RECORD, O
 
 _decode_record = msgspec.msgpack.Decoder(Record).decode
 _decode_progress = msgspec.msgpack.Decoder(dict[int, Shard]).decode
-_decode_edits = msgspec.msgpack.Decoder(list[str] | None).decode
+decode_edit = msgspec.msgpack.Decoder(list[str] | None).decode
 _decode_old_record = msgspec.msgpack.Decoder(OldRecord).decode
 _decode_old_progress = msgspec.msgpack.Decoder(OldProgress).decode
 
@@ -29,6 +29,7 @@ class StoredConsumer(NamedTuple):
     progress: dict[int, int]  # The revision of each progress key, by token.
     edit_count: int = 0  # The version of EDITS.
     last_edit: list[str] | None = None  # Its value.
+    edit_revision: int = 0  # Its revision.
     old: OldRecord | None = None  # The source of `record`, until the consumer is migrated.
 
     @property
@@ -56,8 +57,8 @@ def _decode(name: str, items: dict[str, Item]) -> StoredConsumer:
                     record.shards[number] = progress[number]
                     revisions[shard.owner] = item.revision
     edits = items[EDITS]
-    last_edit = _decode_edits(edits.value)
-    return StoredConsumer(name, record, items[RECORD].revision, _workers(items), revisions, edits.version, last_edit)
+    last_edit = edits.version, decode_edit(edits.value), edits.revision
+    return StoredConsumer(name, record, items[RECORD].revision, _workers(items), revisions, *last_edit)
 
 
 def _decode_old(name: str, items: dict[str, Item]) -> StoredConsumer:

@@ -1,5 +1,6 @@
 """Nodes read a consumer's position from its record and its workers' progress, in the present form or the old one."""
 
+import pytest
 from msgspec.structs import replace
 
 from redpaxos.paxos.ballot import Ballot
@@ -9,8 +10,10 @@ from redpaxos.paxos.machines.kv.consumers import (
     PROGRESS,
     RECORD,
     Failure,
+    Kind,
     Marks,
     Record,
+    Reservation,
     Shard,
     Straggler,
     Summary,
@@ -135,3 +138,24 @@ def test_an_operators_changes_go_back_into_the_old_form():
     for hold in (0, 2):
         changed = replace(converted(old), unsaved={"a": Straggler(4, 9)}, hold=hold)
         assert converted(with_changes(old, changed)) == changed
+
+
+@pytest.mark.parametrize(
+    ("kind", "name", "shard"),
+    [(Kind.ORDERED, "o/1", shard_of("o/1")), (Kind.UNORDERED, "70/o/1", 6), (Kind.SERIAL, "*", shard_of("*"))],
+)
+def test_a_record_keeps_its_kind_and_its_prefix(kind, name, shard):
+    record = Record("o/", [Shard(1)] * 64).with_kind(Kind.SERIAL).with_kind(kind)
+    entry = Entry(70, 70, Ballot(1, "n1"), "", b"0", stream="o/1")
+    assert (record.kind, record.prefix, kind.name_of(entry)) == (kind, "o/", name)
+    assert (record.shard_of(name), kind.shard_of(name)) == (shard, shard)
+
+
+def test_only_a_worker_that_stops_or_is_stuck_is_blameless():
+    marks = Marks(), Marks(is_leaving=True, gives_way=True), Marks(is_leaving=True)
+    assert [each.is_blameless for each in marks] == [False, False, True]
+
+
+def test_a_resumed_stream_keeps_its_version_and_its_reservation():
+    parked = Straggler(5, 9, 3, Failure(1, "KeyError"), 8, 2, Reservation(5))
+    assert parked.resumed(6, 1) == Straggler(6, 9, 2, version=2, reservation=Reservation(5))
