@@ -122,7 +122,7 @@ groups:
         expr: max by (job) (redpaxos_warning{kind="consumer_blocked"}) == 1
         for: 1m
         labels: {severity: critical}
-        annotations: {summary: "A worker handles no new entries, because it cannot park more streams. See `redpaxos consumer ls`, then fix the cause or run `consumer skip NAME --all`."}
+        annotations: {summary: "A worker handles no new entries, because it cannot park more streams. See `redpaxos consumer ls`, which prints the commands to retry the parked entries or to drop them."}
       - alert: RedpaxosWorkerStuck
         expr: redpaxos_worker_stuck == 1 or redpaxos_warning{kind="worker_stuck"} == 1
         for: 1m

@@ -14,6 +14,7 @@ from redpaxos.consumers.handlers import (
     UNANSWERED,
     UnusableHandlerError,
     await_result,
+    is_broken_pool,
     is_fatal,
     is_test_failure,
     watching_actor,
@@ -83,7 +84,9 @@ class Handler:
     def fail(self, call: Call, error: BaseException) -> None:
         """Report the failure of a call."""
         dispatcher = self.dispatcher
-        if not is_fatal(error):
+        if is_broken_pool(error):  # A shutdown may also have ended the pool's processes.
+            dispatcher.abort(call, error, is_death=not self.is_stopping)
+        elif not is_fatal(error):
             dispatcher.end(call, error)
         elif not self.is_blamed(error):
             dispatcher.abort(call, error)

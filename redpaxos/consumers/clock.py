@@ -48,7 +48,7 @@ class Clock:
         try:
             while not ended.done():
                 self._tick(bell)
-        except Exception as error:
+        except BaseException as error:
             self._dispatcher.fail(error)
 
     def _tick(self, bell: Bell) -> None:

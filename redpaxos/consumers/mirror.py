@@ -16,6 +16,8 @@ from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.machines.kv.stored_consumers import StoredConsumer
 
 Changes = dict[str, Straggler | None]
+type Edited = tuple[str, Straggler | None, Straggler]
+"""A stream, before and after an edit."""
 
 
 class Mirror:
@@ -25,6 +27,7 @@ class Mirror:
         self.unsaved: dict[str, Straggler] = {}  # As in the record.
         self.edit_count = -1  # That of the consumer when the keys were last read, or -1 if they are in doubt.
         self._edit_revision = 0  # That of the last of those edits.
+        self._redactions: list[Edited] = []  # Those of the last commit, which the schedule has yet to follow.
         self._job = job
         self._claim = claim
         self._failure_log = failure_log
@@ -52,9 +55,7 @@ class Mirror:
             stored.record, [each for each in names if stored.record.shard_of(each) in shards], timeout
         )
 
-    def update(
-        self, stored: StoredConsumer, shards: Collection[int], found: Iterable[StreamKey]
-    ) -> list[tuple[str, Straggler | None, Straggler]]:
+    def update(self, stored: StoredConsumer, shards: Collection[int], found: Iterable[StreamKey]) -> list[Edited]:
         """Keep only these shards, and take the keys that were read. Return each changed stream, before and after."""
         record = stored.record
         for number in self._keys.keys() - shards:
@@ -62,7 +63,8 @@ class Mirror:
             self._tallies.pop(number, None)
             self._summaries.pop(number, None)
         unsaved = unsaved_in(record, shards)
-        pairs = [(name, self.unsaved.get(name), each) for name, each in unsaved.items()]
+        pairs, self._redactions = self._redactions, []
+        pairs += [(name, self.unsaved.get(name), each) for name, each in unsaved.items()]
         pairs += [(each.name, self._set(record, each.name, each.straggler), each.straggler) for each in found]
         self.unsaved = unsaved
         self.edit_count = stored.edit_count
@@ -75,7 +77,9 @@ class Mirror:
         keys = {name: self._keys[record.shard_of(name)].get(name) for name in changes}
         known = {name: key or self.unsaved.get(name) for name, key in keys.items()}
         new_errors = {name: each for name, each in changes.items() if each and _has_new_error(known[name], each)}
-        changes = changes | redacted(new_errors, partial(gone_among, self._job.new_reader()))
+        redactions = redacted(new_errors, partial(gone_among, self._job.new_reader()))
+        self._redactions += [(name, new_errors[name], each) for name, each in redactions.items()]
+        changes = changes | redactions
         # At the limit of hidden records, a transaction is refused as a whole if it creates a key.
         existing = [name for name, key in keys.items() if key is not None and key != changes[name]]
         missing = [name for name, key in keys.items() if key is None and changes[name] is not None]
@@ -141,4 +145,4 @@ class Mirror:
 
 
 def _has_new_error(old: Straggler | None, new: Straggler) -> bool:
-    return old is None or (old.position, old.error) != (new.position, new.error)
+    return old is None or (old.position, old.error, old.is_active) != (new.position, new.error, new.is_active)

@@ -53,9 +53,9 @@ class Pace:
         self.failure_count = 0
         self.call_at = 0.0
 
-    def note_failure(self, now: float, *, is_decision: bool, is_parked: bool) -> None:
-        """Note a failed call for one entry. A decision, Retry or GiveUp, neither shows an outage nor ends one."""
-        if is_decision:
+    def note_failure(self, now: float, *, is_instruction: bool, is_parked: bool) -> None:
+        """Note a failed call for one entry. Retry and GiveUp neither show an outage nor end one."""
+        if is_instruction:
             self.call_at = 0.0
         else:
             self.failure_count += 1

@@ -98,7 +98,7 @@ class Receiver(Handler):
         try:
             if issubclass(type(self.actor), pykka.ActorRef):  # A mock has no start.
                 self._await_start()
-        except Exception as error:
+        except BaseException as error:
             self.started.finish(error=error)
         else:
             self.started.finish()

@@ -164,7 +164,7 @@ def test_a_decorator_that_runs_its_own_loop_can_be_stuck_like_any_function(shop,
 
 def test_restarts_park_an_entry_that_blocks_the_event_loop(shop, short_grace):
     shop.order("blocks", "tea")
-    for _ in range(3):
+    for _ in range(4):
         worker = shop.run(short_grace, "--time-limit", "0.5", "--attempts", "1", "--ttl", "1", "--stop-timeout", "1")
         eventually(lambda: worker.probes()[0] == 503 or "cooked tea" in worker.lines())  # noqa: B023
         assert worker.end(signal.SIGTERM) == 0

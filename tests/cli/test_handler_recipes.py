@@ -1,10 +1,13 @@
 """Recipes of docs/handlers.md, each as the handler of a real worker. tests/project/recipe_safety/ has the others."""
 
 import json
+import os
+import signal
 from pathlib import Path
 
 import pytest
 
+from tests.helpers.cluster import eventually
 from tests.project.recipe_safety.sources import block_with
 
 pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
@@ -58,3 +61,48 @@ def test_a_repeated_call_appends_its_result_once(shop):
         assert run(shop, "receipts", "--no-follow").await_end() == 0
         shop.client.consumer(shop.name).seek(order.revision)
     assert [each.value for each in shop.client.stream("receipts").read()] == [{"order": order.key, "total": 5}]
+
+
+def test_a_retry_reaches_neither_sentry_nor_the_count_of_failures(shop):
+    shop.order("busy")
+    tail = "\n\n@reported\ndef handle(entry):\n    raise redpaxos.Retry(after=60)\n"
+    Path("recipe.py").write_text(SENTRY + block_with("handlers.md", "sentry_sdk") + tail)
+    worker = shop.run("recipe:handle", is_fork=False)
+    eventually(lambda: {"retries_total": 1, "failures_total": 0}.items() <= worker.metrics().items())
+    assert (worker.end(signal.SIGTERM), worker.lines()[1:]) == (0, [])
+
+
+def with_pool(line):
+    """Return the recipe for a pool, whose children first run this line."""
+    recipe = block_with("handlers.md", "ProcessPoolExecutor").replace(
+        "print(entry.value)", f"{line}\n    print(entry.value)"
+    )
+    Path("recipe.py").write_text(f"import os, time\n{recipe}")
+
+
+def test_a_job_that_kills_its_child_ends_the_worker_and_only_that_job_is_parked(shop):
+    with_pool("entry.value == 'huge' and os.kill(os.getpid(), 9)")
+    _, (huge,), *_ = shop.order("a", "huge", "b", "c")
+    codes = []
+    while codes[-1:] in ([], [1]):
+        codes.append(shop.run("recipe:handle", "--concurrency", "2", "--no-follow", is_fork=False).await_end())
+    assert codes == [1, 1, 1, 1, 3]
+    assert ([each.revision for each in shop.status().parked], shop.status().lag) == ([huge.revision], 0)
+
+
+def test_a_forced_exit_ends_the_children_of_a_pool(shop):
+    with_pool("open(f'child-{os.getpid()}', 'w').close(), time.sleep(60)")
+    shop.order("slow")
+    worker = shop.run("recipe:handle", "--stop-timeout", "0.5", is_fork=False)
+    eventually(lambda: any(Path().glob("child-*")))
+    (child,) = Path().glob("child-*")
+    worker.end(signal.SIGTERM)
+
+    def has_ended():
+        try:
+            os.kill(int(child.name.removeprefix("child-")), 0)
+        except ProcessLookupError:
+            return True
+        return False
+
+    eventually(has_ended, 30)

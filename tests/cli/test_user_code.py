@@ -10,7 +10,7 @@ from unittest.mock import Mock
 import pykka
 import pytest
 
-from redpaxos.cli.actor_process.user_code import hidden_file_warning
+from redpaxos.cli.actor_process.user_code import hidden_file_problem
 from tests.cli.shops import OWN
 from tests.helpers.cluster import eventually
 from tests.helpers.command_line import Command
@@ -55,7 +55,7 @@ def test_only_different_code_is_hidden(tmp_path, monkeypatch, *, module, install
     write(here, local)
     monkeypatch.chdir(here)
     monkeypatch.setattr(sys, "path", [*sys.path, str(tmp_path / "site"), str(here)])
-    warning = hidden_file_warning(module)
+    warning = hidden_file_problem(module)
     assert f"hides the different {here / hidden}:" in warning if hidden else not warning
 
 
@@ -66,7 +66,7 @@ def test_a_directory_that_cannot_be_searched_hides_nothing(tmp_path, monkeypatch
     monkeypatch.syspath_prepend(tmp_path / "site")
     with monkeypatch.context() as denied:  # No mode keeps root out.
         denied.setattr(Path, "is_file", is_file := Mock(side_effect=PermissionError))
-        warning = hidden_file_warning("deli.cook")
+        warning = hidden_file_problem("deli.cook")
     assert (warning, is_file.called) == ("", True)
 
 
@@ -80,7 +80,7 @@ class Votes:
 
 
 @as_process
-def test_each_command_names_the_copy_that_it_runs(shop, tmp_path, monkeypatch):
+def test_each_command_refuses_an_installed_copy_that_differs(shop, tmp_path, monkeypatch):
     write(tmp_path, {"site/deli.py": SHOP, "deli.py": f"{SHOP}# fixed"})
     monkeypatch.syspath_prepend(tmp_path / "site")
     node = ["--members", "a1", "--cluster", "hidden"]
@@ -91,7 +91,25 @@ def test_each_command_names_the_copy_that_it_runs(shop, tmp_path, monkeypatch):
         Command(["node", "run", "n2", "--machines", "votes=deli:Votes", *node], shop),
     ]
     for each in commands:
-        each.log.await_text(f"deli is imported from {tmp_path}/site/deli.py")
+        assert each.await_end() == 2
+        assert f"deli is imported from {tmp_path}/site/deli.py" in each.log.read_text()
+
+
+@as_process
+@pytest.mark.parametrize(
+    ("text", "cause"),
+    [
+        ("import os\nos.enviorn", "AttributeError: module 'os' has no attribute 'enviorn'"),
+        ("import sys\nsys.exit()", "SystemExit"),
+        ("1 / 0", "ZeroDivisionError"),
+    ],
+)
+def test_the_error_of_a_lazy_import_is_reported_like_any_other(shop, text, cause):
+    Path("deli.py").write_text("lazy from stove import cook")
+    Path("stove.py").write_text(text)
+    worker = shop.run("deli:cook")
+    assert worker.await_end() == 2
+    assert f"deli:cook cannot be imported: {cause}" in worker.log.read_text()
 
 
 CONFIGURES = f"""

@@ -36,8 +36,8 @@ def test_2000_streams_are_parked_with_whole_errors_and_skipped_at_once(workers, 
     assert caplog.text.count("has parked") < 2000
     assert Observer("test").overview(client)["consumers"]["rows"][0][2] == "1"
     client.erase([3999])
-    assert workers.status().parked[-1].error == "ValueError: <erased>"
-    assert [workers.billing.skip_all(), workers.billing.skip_all()] == [2000, 0]
+    assert workers.status().parked[-1].revision == 3997
+    assert [workers.billing.skip_all(), workers.billing.skip_all()] == [1999, 0]
     workers.drain()
     assert (len(workers.calls), workers.status().next_revision) == (2000, 4001)
     assert not list(client.kv.items(STREAM_KEYS))

@@ -42,7 +42,7 @@ def test_an_entry_that_ends_its_workers_is_parked(workers, client):
             client.kv.delete_prefix(f"{CONSUMER_PREFIX}billing{CLAIMS}")
             raise KeyboardInterrupt
 
-    for _ in range(3):
+    for _ in range(4):
         with pytest.raises(KeyboardInterrupt):
             workers.drain(die, attempts=2)
     workers.drain(die, attempts=2)
@@ -77,5 +77,5 @@ def test_an_error_is_cut_and_stays_text(workers, client, caplog):
 def test_the_error_for_another_prefix_says_how_to_continue_without_a_replay(workers):
     workers.append(9)
     workers.drain(failing(7), attempts=1)
-    with pytest.raises(RejectedError, match=r"from_revision=7 \(--from 7\)"):
+    with pytest.raises(RejectedError, match=r"not 'order/': leave out prefix \(--prefix\)$"):
         workers.drain(prefix="order/")

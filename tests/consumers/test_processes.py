@@ -51,7 +51,7 @@ def test_a_command_handles_entries_with_separate_roles_under_the_acl(tmp_path):
         client.trim(5, force=True)
         ran = consumer("run", "billing", "--no-follow", "--", "cat")
         assert ran.returncode == 3
-        assert "redpaxos consumer del billing" in ran.stderr
+        assert "redpaxos consumer skip billing --trimmed" in ran.stderr
         assert consumer("del", "billing").returncode == 0
         assert json.loads(consumer("run", "billing", "--no-follow", "--", "cat").stdout)["value"] == "kept"
 
@@ -75,8 +75,8 @@ def test_commands_run_in_batches_and_end_at_their_time_limit_or_with_their_worke
             hung.communicate(timeout=60)
         assert manage("ls").stdout.count("sh exceeded its time limit of 0.3 s") == 2
         mistyped = manage("retry", "billing", "c")
-        assert (mistyped.exit_code, "'c' is not parked" in mistyped.stderr) == (0, True)
-        assert "takes a stream, not a revision" in manage("retry", "billing", "1").stderr
+        assert (mistyped.exit_code, "parked or waits in stream 'c'" in mistyped.stderr) == (3, True)
+        assert "consumer retry billing --revision 1" in manage("retry", "billing", "1").stderr
         with start("billing", "--batch 4 --retry-parked 1m --no-follow", "wc -l") as fixed:
             # After a slow retry, the rest of its stream goes before the next retry.
             assert fixed.communicate(timeout=60)[0].split() in (["1", "1", "4", "4"], ["1", "4", "1", "4"])

@@ -6,9 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 import redpaxos.asyncio
-from redpaxos import NotDoneError
+from redpaxos import GiveUp, NotDoneError, Retry
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.paxos.machines.kv.consumers import STREAM_KEYS
+from tests.helpers.cluster import eventually
 
 REDACTED = "ValueError: <erased>"
 
@@ -21,15 +22,13 @@ def errors(workers):
     return [each.error for each in workers.status().parked]
 
 
-def test_an_erasure_removes_only_its_own_messages_and_leaves_the_streams_parked(workers, client):
+def test_an_erasure_resumes_only_its_own_streams(workers, client):
     client.append_to_streams({"ann": ["secret", "next"], "bob": ["secret"], "eve": ["twelve"]})
     workers.drain(quote, attempts=1)
     client.erase([1])
-    assert errors(workers) == [REDACTED, "ValueError: secret", "ValueError: twelve"]
+    assert errors(workers) == ["ValueError: secret", "ValueError: twelve"]
     asyncio.run(redpaxos.asyncio.Client(client).stream("bob").erase())
-    assert errors(workers) == [REDACTED, REDACTED, "ValueError: twelve"]
-    workers.billing.skip(3)
-    assert workers.billing.retry("ann") == 1
+    assert errors(workers) == ["ValueError: twelve"]
     workers.drain(retry_parked=None)
     assert [(call.stream, call.version) for call in workers.calls] == [("ann", 2)]
 
@@ -42,11 +41,32 @@ def test_an_abandoned_call_stays_marked_as_such(workers, client, released):
 
 
 @pytest.mark.parametrize("is_async", [False, True])
-@pytest.mark.parametrize("remove", [lambda client: client.erase([1]), lambda client: client.trim(2, force=True)])
-def test_a_worker_stores_no_message_for_an_entry_that_has_lost_its_value(workers, client, remove, is_async):
+def test_a_worker_stores_no_message_for_an_entry_that_is_trimmed_during_its_call(workers, client, is_async):
     client.stream("ann").append("secret")
-    workers.drain(lambda entry: (remove(client), quote(entry)), attempts=1, is_async=is_async)
+    workers.drain(lambda entry: (client.trim(2, force=True), quote(entry)), attempts=1, is_async=is_async)
     assert errors(workers) == [REDACTED]
+
+
+@pytest.mark.parametrize("error", [GiveUp("secret"), GiveUp(), Retry(after=3600), ValueError("secret")], ids=repr)
+@pytest.mark.parametrize("when", ["during its call", "beside the worker", "without a worker"])
+def test_an_erased_entry_is_passed_whatever_has_set_its_stream_aside(workers, client, error, when):
+    def handle(entry):
+        if entry.version == 1:
+            if when == "during its call":
+                client.erase([1])
+            raise error
+
+    client.stream("ann").append("secret", "next")
+    options = {"attempts": 1 + isinstance(error, Retry), "retry_parked": None}
+    worker = workers.start(handle, **options)
+    if when != "during its call":
+        eventually(lambda: any(each.parked or each.waiting for each in client.consumers()), 60)
+        if when == "without a worker":
+            workers.stop(worker)
+        client.erase([1])
+        workers.start(handle, **options)
+    eventually(lambda: [call.version for call in workers.calls] == [2], 60)
+    assert errors(workers) == []
 
 
 @pytest.mark.parametrize("is_deleted", [False, True])
@@ -64,7 +84,7 @@ def test_the_consumer_may_change_during_an_erasure(workers, client, monkeypatch,
     write = ConsumerKeys.edit_keys
     monkeypatch.setattr(ConsumerKeys, "edit_keys", write_second)
     client.erase([1])
-    assert [each.error for status in client.consumers() for each in status.parked] == ([] if is_deleted else [REDACTED])
+    assert [each.error for status in client.consumers() for each in status.parked] == []
     assert "until a wipe" not in caplog.text
 
 
@@ -83,7 +103,7 @@ def test_a_wipe_removes_the_messages_that_a_trim_or_an_outage_has_left(workers, 
             client.wipe()
     assert "until a wipe" in caplog.text
     client.wipe()
-    assert errors(workers) == [REDACTED, REDACTED, "ValueError: 0"]
+    assert errors(workers) == [REDACTED, "ValueError: 0"]
 
 
 @pytest.mark.slow
@@ -98,7 +118,7 @@ def test_a_message_that_is_about_to_be_stored_does_not_outlast_a_wipe(workers, c
     monkeypatch.setattr(ConsumerKeys, "write_keys", write_late)
     workers.append(1)
     workers.drain(quote, attempts=1)
-    assert errors(workers) == [REDACTED]
+    assert errors(workers) == []
 
 
 def test_a_stream_that_is_both_in_the_record_and_in_a_key_is_redacted_in_both(workers, client):
@@ -110,7 +130,7 @@ def test_a_stream_that_is_both_in_the_record_and_in_a_key_is_redacted_in_both(wo
     assert keys.edit_record(stored, {"ann": replace(key.straggler, count=0)}, 60)  # As after a crash in a commit.
     client.erase([1])
     (key,) = keys.named_keys(stored.record, ["ann"], 60)
-    assert [key.straggler.error, keys.read(60)[0].record.unsaved["ann"].error] == [REDACTED, REDACTED]
+    assert [key.straggler.error, keys.read(60)[0].record.unsaved["ann"].error] == ["", ""]
 
 
 def test_an_erasure_removes_the_keys_that_an_old_client_has_left_of_a_consumer(workers, client):

@@ -20,7 +20,7 @@ def test_a_parked_stream_is_logged_with_its_remedies_and_is_a_warning_until_resu
 
     workers.append(3)
     workers.drain(failing(2), attempts=1)
-    for remedy in ("consumer retry billing STREAM", "consumer skip billing 2"):
+    for remedy in ("consumer retry billing --revision 2", "consumer skip billing 2"):
         assert remedy in caplog.text
     workers.until(lambda _: is_reported())
     workers.billing.skip(2)

@@ -84,7 +84,7 @@ def test_a_retry_of_a_parked_entry_that_kills_its_workers_ends_the_retries(worke
     workers.append(3)
     workers.drain(lambda entry: 1 / (entry.revision - 2), attempts=1)
     assert deaths_until_done(workers, {2}, concurrency=2, retry_parked=SECONDS) == [2, 2, 2, 2]
-    assert workers.status().parked[0].error == "workers lost while handling this entry: 2"
+    assert workers.status().parked[0].error == "workers lost while handling this entry: 3"
 
 
 def test_one_death_during_a_call_parks_nothing(workers, client):

@@ -7,7 +7,9 @@ import pytest
 
 from redpaxos import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.paxos.machines.kv.consumers import shard_of
 from tests.consumers.workers import failing
+from tests.helpers.cluster import eventually
 
 
 def test_a_stop_inside_a_page_loses_and_repeats_nothing(workers, client):
@@ -54,11 +56,47 @@ def test_32_slow_workers_all_get_an_equal_share_and_write_little(workers, client
         return sorted(shard.owner for shard in stored.record.shards) == sorted([*stored.workers] * 2)
 
     workers.until(is_balanced)
-    revision = keys.read(60)[0].revision
+    revision = client.kv.ls(limit=0).revision
     workers.append(1000)
     workers.check()
     assert min(sum(call.worker == number for call in workers.calls) for number in range(32)) > 15
-    assert keys.read(60)[0].revision == revision
+    assert client.kv.ls(limit=0).revision - revision < 1000, "fewer writes than entries"
+    workers.until(is_balanced)
+
+
+def test_idle_workers_write_nothing(workers, client):
+    def is_quiet():
+        revision = client.kv.ls(limit=0).revision
+        time.sleep(1)  # Each worker looks at its load and commits about ten times.
+        return client.kv.ls(limit=0).revision == revision
+
+    workers.append(20)
+    for _ in range(4):
+        workers.start()
+    workers.until(lambda status: len(status.workers) == 4 and not status.lag)
+    eventually(lambda: is_quiet() and is_quiet(), 30)
+
+
+@pytest.mark.parametrize("unordered", [False, True])
+def test_four_idle_workers_each_take_one_of_four_long_jobs(workers, released, unordered):
+    running = []
+    workers.drain(unordered=unordered)
+    for _ in range(4):
+        workers.start(lambda entry: running.append(entry) or released.wait(60), unordered=unordered)
+    workers.append(4)
+    eventually(lambda: len(running) == 4, 60)
+    released.set()
+    workers.check()
+
+
+def test_a_quiet_stream_passes_a_long_backlog_in_its_own_shard(workers, client):
+    quiet = next(name for number in range(1000) if shard_of(name := f"quiet/{number}") == shard_of("busy"))
+    client.stream("busy").append(*[0] * 900)
+    client.stream(quiet).append(0)
+    for _ in range(2):
+        workers.start(lambda entry: time.sleep(0.05))
+    eventually(lambda: any(call.stream == quiet for call in workers.calls), 30)
+    assert len(workers.calls) < 500
 
 
 def test_a_call_that_outlasts_the_ttl_keeps_its_shards_and_is_logged(workers, monkeypatch, caplog):

@@ -117,3 +117,11 @@ def test_a_dead_letter_has_a_span_in_the_trace_of_its_entry(exported, client, re
     (sent,), (span,) = exported("send"), exported("dead_letter test")
     assert (seen, span.parent.span_id) == ([span.context.span_id], sent.context.span_id)
     assert span.attributes["error.type"] == "KeyError"
+
+
+def test_a_retry_is_no_error_in_its_span(exported, client):
+    client.propose("busy")
+    client.consumer("c").run(lambda entry: redpaxos.Retry(after=0) if entry.attempt == 1 else None, follow=False)
+    assert [(each.status.is_ok, "error.type" in each.attributes) for each in exported("process test")] == [
+        (True, False)
+    ] * 2

@@ -3,6 +3,7 @@
 from redpaxos.admin.backup.file import Header
 from redpaxos.admin.backup.source import Source
 from redpaxos.client import Client
+from redpaxos.consumers import advice
 from redpaxos.errors import RejectedError
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX, DELAY_PREFIX, RECORD_PREFIX
 from redpaxos.paxos.machines.kv.stored_consumers import consumers_in
@@ -19,7 +20,8 @@ def require_blank(client: Client, cluster: Source, header: Header, timeout: floa
     is_readable = moment.restoration is None or moment.restoration.is_done
     has_only_hidden_keys = bool(moment.key_count) and is_readable and not has_keys("")
     stored = consumers_in(client.kv.items(CONSUMER_PREFIX, timeout=timeout)) if has_only_hidden_keys else ()
-    consumers = [f"consumer {each.name!r}" for each in stored]
+    names = [each.name for each in stored]
+    consumers = [f"consumer {name!r}" for name in names]
     has_producers = has_only_hidden_keys and has_keys(RECORD_PREFIX)
     has_delays = has_only_hidden_keys and has_keys(DELAY_PREFIX)
     found = {
@@ -40,5 +42,6 @@ def require_blank(client: Client, cluster: Source, header: Header, timeout: floa
     if kinds or is_own:
         remedy = "restore into a new one, with a new name and new directories"
     else:
-        remedy = "stop the workers, remove each consumer with `redpaxos consumer del NAME`, and restore again"
+        commands = " and ".join(advice.command("del", name) for name in names)
+        remedy = f"stop the workers, run {commands}, and restore again"
     raise RejectedError(f"{which} has other data ({', '.join(kinds + consumers)}): {remedy}")

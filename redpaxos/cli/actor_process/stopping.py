@@ -2,6 +2,7 @@
 
 import logging
 import os
+import sys
 import threading
 import time
 from collections.abc import Sequence
@@ -61,8 +62,18 @@ def exit_after(seconds: float, code: int) -> None:
 
     def force_exit() -> None:
         time.sleep(seconds + _OUTPUT_SECONDS)
-        os._exit(code)
+        try:
+            _kill_children()
+        finally:
+            os._exit(code)
 
     # These are two threads, because a hung thread may hold a lock that logging needs.
     start_thread("redpaxos-exit-warning", warn)
     start_thread("redpaxos-exit", force_exit)
+
+
+def _kill_children() -> None:
+    """End the processes of pools. A call there could otherwise finish after later entries of its stream."""
+    if (multiprocessing := sys.modules.get("multiprocessing")) is not None:
+        for child in multiprocessing.active_children():
+            child.kill()

@@ -21,8 +21,8 @@ def enable_loggers() -> None:
             logger.disabled = False
 
 
-def hidden_file_warning(module_name: str) -> str:
-    """Return a warning if the current directory has other code for this module or its package than Python imports."""
+def hidden_file_problem(module_name: str) -> str:
+    """Return a message if the current directory has other code for this module or its package than Python imports."""
     try:
         return _compare_copies(*module_name.split("."))
     except ImportError, ValueError, OSError:  # The import reports an invalid name, and may not need these files.

@@ -19,7 +19,7 @@ from math import inf
 
 import msgspec
 
-from redpaxos import GiveUp
+from redpaxos import GiveUp, Retry
 from redpaxos.consumers.failures import DEATHS
 from redpaxos.paxos.machines.kv.consumers import STREAM_KEYS, Kind, Straggler
 from redpaxos.paxos.machines.kv.stored_consumers import consumers_in
@@ -174,11 +174,13 @@ class History:
             self._require(call.attempt <= len(calls) + 1, "attempts", f"{revision} has attempt {call.attempt}")
             return
         last = failed[0]
-        is_next = last.attempt < call.attempt <= last.attempt + len(calls) - calls.index(last)
+        counted = last.attempt - (isinstance(last.error, Retry) and not last.error.counts)
+        is_next = counted < call.attempt <= counted + len(calls) - calls.index(last)
         self._require(is_next, "attempts", f"{revision} has attempt {call.attempt} after {last.attempt}")
         # A hang parks an entry that has attempts left, and each retry of a parked entry is its last attempt.
         has_hung = any(self.is_overdue(each) and each.ended > since - RECENT_SECONDS for each in calls)
-        if self._options.dead_letter is None or not (has_hung or self._is_last(last)):
+        has_given_up = isinstance(last.error, GiveUp) and not any(map(self._may_be_forgotten, calls))
+        if self._options.dead_letter is None or has_given_up or not (has_hung or self._is_last(last)):
             pause_seconds = inf if isinstance(last.error, GiveUp) else getattr(last.error, "after", 0.0)
             self._require(now >= last.ended + pause_seconds, "attempts", f"{revision} ignores {last.error!r}")
 

@@ -25,6 +25,7 @@ from redpaxos.consumers.calling import Handler
 from redpaxos.consumers.failures import DEATHS, log
 from redpaxos.consumers.job import Job, checked_options
 from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.consumers.redaction import Gone, redact_consumers
 from redpaxos.consumers.schedule import Schedule
 from redpaxos.consumers.worker import Worker
 from redpaxos.errors import NotDoneError, RejectedError
@@ -46,6 +47,7 @@ _OUTCOMES = {
     "fails": (0.01, ConnectionError),
     "pauses": (0.01, partial(Retry, after=0.7)),
     "pauses long": (0.01, partial(Retry, after=LONG_SECONDS + 1)),
+    "pauses freely": (0.01, partial(Retry, after=0.6, counts=False)),
     "gives up": (0.01, GiveUp),
     "succeeds late": (3.0, None),
     "fails late": (1.5, ConnectionError),
@@ -328,6 +330,7 @@ class _Run:
             self.log.erase(revision)
             self.history.erased_at[revision] = self.loop.now
             self.history.finished.add(revision)
+            redact_consumers(self._operator._keys.store, lambda _: Gone({revision}), 1e6, rewrites_all=False)  # noqa: SLF001
 
     def _fill_the_store(self):
         self.store.room_count = self.rng.choice((0, 2, inf))
@@ -418,7 +421,8 @@ class _Run:
 
     def _stays_parked(self, parked):
         is_bad = self._plans[parked.revision] != ["succeeds"] and not self._is_fixed
-        is_final = parked.error.startswith(DEATHS) or self.history.is_final(parked.revision)
+        has_given_up = self.history.is_final(parked.revision) and self.options.dead_letter is None
+        is_final = parked.error.startswith(DEATHS) or has_given_up
         return is_bad or is_final or not self.options.retry_seconds
 
     def _probe(self):
@@ -442,7 +446,7 @@ def simulate(seed):
     """Run one seed, and return its history and its first violation."""
     run = _Run(seed)
     # Each failure of the handler would log a traceback.
-    with overridden(run.stand_ins()), patch.object(log, "disabled", True):
+    with overridden(run.stand_ins()), patch.object(log.logger, "disabled", True):
         return run.history, run.loop.run(run.play)
 
 
