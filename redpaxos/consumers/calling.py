@@ -14,6 +14,7 @@ from redpaxos.consumers.handlers import (
     UNANSWERED,
     UnusableHandlerError,
     await_result,
+    has_lost_process,
     is_broken_pool,
     is_fatal,
     is_test_failure,
@@ -85,7 +86,7 @@ class Handler:
         """Report the failure of a call."""
         dispatcher = self.dispatcher
         if is_broken_pool(error):  # A shutdown may also have ended the pool's processes.
-            dispatcher.abort(call, error, is_death=not self.is_stopping)
+            dispatcher.abort(call, error, is_death=has_lost_process(error) and not self.is_stopping)
         elif not is_fatal(error):
             dispatcher.end(call, error)
         elif not self.is_blamed(error):

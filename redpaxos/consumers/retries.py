@@ -76,11 +76,14 @@ def shifted(failure: Failure, seconds: float) -> Failure:
 
 
 def abandoned(old: Failure | None, options: Options, *, is_counted: bool) -> Failure:
-    """Return the failure of an entry whose call is abandoned. With `is_counted`, `old` includes that call."""
+    """Return the failure of an entry whose call is abandoned. With `is_counted`, `old` includes that call.
+
+    After GiveUp the call is a dead letter, and the next one needs the error's message.
+    """
     old = old or Failure()
     added_count = 0 if is_counted and old.hang_count else 1
     limit = f"its time limit of {options.limit_seconds:g} s" if options.limit_seconds else "its time limit"
-    error = f"{ABANDONED} the call exceeded {limit}, and may still be running"
+    error = old.error if old.is_final else f"{ABANDONED} the call exceeded {limit}, and may still be running"
     hang_count = old.hang_count + added_count
     return Failure(old.count + added_count, error, is_final=old.is_final, is_abandoned=True, hang_count=hang_count)
 
@@ -88,7 +91,7 @@ def abandoned(old: Failure | None, options: Options, *, is_counted: bool) -> Fai
 def after_hang(old: Failure, options: Options, now: float) -> Failure:
     """Return the failure of an abandoned entry whose worker has ended first. Each further hang doubles its pause."""
     pause_seconds = min(options.retry_seconds * 2 ** min(old.hang_count - 1, 20), _DAY_SECONDS)
-    error = "TimeoutError: the call exceeded its time limit"
+    error = old.error if old.is_final else "TimeoutError: the call exceeded its time limit"
     return replace(old, error=error, due=now + pause_seconds, is_abandoned=False, time=now)
 
 

@@ -115,6 +115,19 @@ def test_a_retry_that_does_not_count_keeps_the_attempt_and_pauses_for_half_a_sec
     assert bench.drain() == [1, 2]
 
 
+def test_retries_that_do_not_count_end_with_the_erasure_of_their_entry(workers, client):
+    def handle(entry):
+        values.append(entry.value)
+        if entry.version == 1:
+            client.erase([1])
+            raise Retry(after=0, counts=False)
+
+    values = []
+    client.stream("ann").append("secret", "next")
+    workers.drain(handle)
+    assert values == ["secret", "next"]
+
+
 def test_the_log_has_the_cause_of_an_instruction_and_no_traceback_without_one(workers, caplog):
     def look_up_currency():
         return {}["currency"]

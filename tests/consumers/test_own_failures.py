@@ -1,7 +1,10 @@
 """A worker continues whatever logging does, and ends if it cannot continue."""
 
 import logging
-from concurrent.futures import BrokenExecutor
+from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures.process import BrokenProcessPool
+from concurrent.futures.thread import BrokenThreadPool
+from functools import partial
 
 import pykka
 import pytest
@@ -66,7 +69,7 @@ def test_the_run_ends_with_any_of_its_own_threads(workers, monkeypatch, part, me
 
 def test_a_broken_pool_ends_the_run_without_an_attempt_or_a_dead_letter(workers, drain):
     def break_pool(entry):
-        raise ExceptionGroup("", [BrokenExecutor()])
+        raise ExceptionGroup("", [BrokenProcessPool()])
 
     attempts = []
     workers.append(5)
@@ -75,3 +78,11 @@ def test_a_broken_pool_ends_the_run_without_an_attempt_or_a_dead_letter(workers,
     assert (workers.status().parked, workers.status().waiting) == ([], [])
     drain(lambda entry: attempts.append(entry.attempt), attempts=1)
     assert attempts == [1] * 5
+
+
+def test_a_pool_of_threads_that_cannot_start_is_no_evidence_against_any_entry(workers):
+    workers.append(2)
+    for _ in range(6):
+        with ThreadPoolExecutor(initializer=refuse) as pool, pytest.raises(BrokenThreadPool):
+            workers.billing.run(partial(pool.submit, print), follow=False)
+    assert workers.status().parked == []

@@ -5,9 +5,10 @@ import queue
 import pytest
 
 from redpaxos import GiveUp, Retry
-from redpaxos.consumers import ParkedStream
+from redpaxos.consumers import ParkedStream, shares
 from redpaxos.consumers.failures import DEATHS
 from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.consumers.reservations import Holds
 from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Marks
 from tests.consumers.bench import Bench
 from tests.consumers.checker import entries_of
@@ -141,3 +142,35 @@ def test_a_reserved_call_of_a_stopping_worker_leaves_no_evidence():
     for _ in range(6):
         bench = after_lost_reservation(bench, Marks(is_leaving=True, hung=(1,)))
     assert not bench.start().is_recorded
+
+
+@pytest.mark.parametrize("error", [None, OSError()], ids=["taken", "refused"])
+def test_the_dead_letter_of_an_abandoned_call_may_outlast_the_claim(error):
+    bench = Bench("abc", attempts=1, time_limit=1, concurrency=2, dead_letter=print)
+    schedule = bench.schedule
+    schedule.abandon(call := bench.start(), 0)
+    letter = schedule.fail(call, KeyError(), 0)
+    schedule.lose_claim(0)
+    schedule.adopt_record(bench.record.shards, Holds())
+    shares.adopt(schedule, bench.record, 7, {}, 0)
+    schedule.fresh.add_page(bench.log, 4, is_at_end=True)
+    assert bench.drain() == [2, 3], "the stream of the dead letter waits for it"
+    schedule.fail(letter, error, 0) if error else schedule.succeed(letter, 0)
+    bench.now = 3600
+    assert (bench.drain(), schedule.backlogs) == ([1], {})
+
+
+def test_an_entry_that_has_given_up_gets_no_further_call_after_its_dead_letter_has_hung(workers, nodes, released):
+    def give_up(entry):
+        calls.append(entry.revision)
+        raise GiveUp("gone")
+
+    calls, causes = [], []
+    workers.append(1)
+    with nodes.connect() as remote:
+        workers.drain(give_up, client=remote, time_limit=0.5, dead_letter=lambda *_: released.wait(SECONDS))
+        workers.until(lambda status: [each.error for each in status.parked] == ["GiveUp: gone"])
+    released.set()
+    workers.start(give_up, retry_parked=0.1, dead_letter=lambda _, cause: causes.append(repr(cause)))
+    workers.until(lambda status: status.next_revision == 2)
+    assert (calls, causes) == ([1], ["GiveUp('gone')"])

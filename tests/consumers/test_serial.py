@@ -7,6 +7,7 @@ import pytest
 from redpaxos import RejectedError
 from redpaxos.consumers import ParkedStream
 from tests.consumers.workers import failing
+from tests.helpers.load import working
 
 
 def order_of(calls):
@@ -98,4 +99,21 @@ def test_a_conversion_is_refused_while_other_streams_are_ahead_of_a_resumed_one(
     workers.drain()
     workers.billing.convert("serial")
     workers.drain(serial=True)
+    workers.check()
+
+
+def test_the_advised_run_lets_a_conversion_pass_while_entries_arrive(workers):
+    def append():
+        while True:
+            workers.append(3, 2)
+            yield True
+
+    with working(append):
+        for _ in range(3):
+            workers.drain(lambda entry: time.sleep(0.001), concurrency=4)
+            workers.drain()
+            workers.billing.convert("serial")
+            workers.drain(serial=True)
+            workers.billing.convert("ordered")
+    workers.drain()
     workers.check()
