@@ -63,7 +63,8 @@ class Mirror:
             self._tallies.pop(number, None)
             self._summaries.pop(number, None)
         unsaved = unsaved_in(record, shards)
-        pairs, self._redactions = self._redactions, []
+        pairs = self._redactions
+        self._redactions = []
         pairs += [(name, self.unsaved.get(name), each) for name, each in unsaved.items()]
         pairs += [(each.name, self._set(record, each.name, each.straggler), each.straggler) for each in found]
         self.unsaved = unsaved

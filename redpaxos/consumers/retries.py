@@ -41,7 +41,8 @@ def after_failure(
 
 def parked(count: int, error: BaseException, now: float) -> Failure:
     """Return the failure of an entry that has had its last attempt."""
-    due = 0.0 if (retry := retry_in(error)) is None else now + retry.after
+    retry = retry_in(error)
+    due = 0.0 if retry is None else now + retry.after
     return Failure(count, describe(error), due, is_final=gives_up(error), time=now)
 
 
@@ -60,7 +61,8 @@ def letter_cause(failure: Failure | None, options: Options) -> GiveUp | None:
 
 def after_failed_batch(error: BaseException, now: float) -> Failure | None:
     """Return the pause that a batch has asked for, if any. A batch is no attempt of its entries."""
-    return None if (retry := retry_in(error)) is None else _paused(0, _seconds_of(retry), now)
+    retry = retry_in(error)
+    return None if retry is None else _paused(0, _seconds_of(retry), now)
 
 
 def trusted(stored: Failure, now: float) -> Failure:
