@@ -2,6 +2,8 @@
 
 from redpaxos.errors import GiveUp, RejectedError, Retry
 
+_UNCOUNTED_SECONDS = 0.5  # The shortest pause after a call that uses no attempt.
+
 
 def causes_of(error: BaseException) -> list[BaseException]:
     """Return the exceptions in a group, or else the error itself. The first is a GiveUp if there is one."""
@@ -26,7 +28,8 @@ def retry_in(error: BaseException) -> Retry | None:
         seconds = max(Retry(after=each.after).after for each in retries)
     except RejectedError:
         return None
-    return Retry(after=seconds, counts=len(retries) < len(causes) or any(each.counts for each in retries))
+    counts = len(retries) < len(causes) or any(each.counts for each in retries)
+    return Retry(after=seconds if counts else max(seconds, _UNCOUNTED_SECONDS), counts=counts)
 
 
 def is_only_retry(error: BaseException | None) -> bool:

@@ -5,12 +5,11 @@ from msgspec.structs import replace
 from redpaxos.consumers.failures import ABANDONED, DEATHS, describe
 from redpaxos.consumers.instructions import gives_up, retry_in
 from redpaxos.consumers.job import Options
-from redpaxos.errors import LONGEST_PAUSE_SECONDS, GiveUp, Retry
+from redpaxos.errors import LONGEST_PAUSE_SECONDS, GiveUp
 from redpaxos.paxos.machines.kv.consumers import Failure
 
 FIRST_PAUSE_SECONDS = 0.5
 _LAST_PAUSE_SECONDS = 30.0
-_UNCOUNTED_SECONDS = 0.5  # The shortest pause after a call that uses no attempt.
 _LONG_SECONDS = 30.0  # A longer pause is no lag, and a run without `follow` does not wait for it.
 _DAY_SECONDS = 86400
 RESTART_SECONDS = 600.0
@@ -28,7 +27,7 @@ def after_failure(
     count = old.count + 1
     retry = retry_in(error)
     if retry is not None and not retry.counts:
-        return _paused(old.count, _seconds_of(retry), now), False
+        return _paused(old.count, retry.after, now), False
     is_last = gives_up(error) or (may_end and (bool(old.error) or count >= options.attempts))
     if not (is_last or old.error):
         doubled_seconds = min(FIRST_PAUSE_SECONDS * 2 ** min(count - 1, 16), _LAST_PAUSE_SECONDS)
@@ -62,7 +61,7 @@ def letter_cause(failure: Failure | None, options: Options) -> GiveUp | None:
 def after_failed_batch(error: BaseException, now: float) -> Failure | None:
     """Return the pause that a batch has asked for, if any. A batch is no attempt of its entries."""
     retry = retry_in(error)
-    return None if retry is None else _paused(0, _seconds_of(retry), now)
+    return None if retry is None else _paused(0, retry.after, now)
 
 
 def trusted(stored: Failure, now: float) -> Failure:
@@ -109,7 +108,3 @@ def of_trimmed(old: Failure) -> Failure:
 
 def _paused(count: int, seconds: float, now: float) -> Failure:
     return Failure(count, due=now + seconds, is_long=seconds > _LONG_SECONDS, time=now)
-
-
-def _seconds_of(retry: Retry) -> float:
-    return retry.after if retry.counts else max(retry.after, _UNCOUNTED_SECONDS)

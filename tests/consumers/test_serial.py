@@ -90,7 +90,7 @@ def test_a_conversion_needs_a_known_kind_and_no_workers(workers):
 def test_a_conversion_is_refused_while_other_streams_are_ahead_of_a_resumed_one(workers):
     workers.append(3, 2)
     workers.drain(failing(1), attempts=1)
-    with pytest.raises(RejectedError, match="parked or waits"):
+    with pytest.raises(RejectedError, match=r"parked or waits at revision 1: .* retry billing --revision 1"):
         workers.billing.convert("serial")
     workers.billing.retry()
     assert workers.status().parked == []

@@ -5,6 +5,7 @@ from tests.verification.mutations.mutant import Mutant
 TESTS = "tests/consumers/"
 RACES = "tests/verification/workers/test_races.py::"
 SIMULATION = "tests/verification/workers/test_simulation.py::test_many_seeds_obey_the_rules"
+SEEDS = "tests/verification/workers/test_simulation.py::"
 LOSS = "every entry is handled"
 ORDER = "a stream is handled in order"
 OVERLAP = "calls for one stream do not overlap"
@@ -257,7 +258,7 @@ MUTANTS = (
         "self._occupied[backlog.name] = backlog",
         "self._occupied[''] = backlog",
         OVERLAP,
-        SIMULATION,
+        SEEDS + "test_a_worker_that_joins_again_does_not_repeat_its_own_running_call",
         "violation of",
     ),
     Mutant(
@@ -495,7 +496,7 @@ MUTANTS = (
         "each not in fixed",
         "False",
         SHARING,
-        SIMULATION,
+        SEEDS + "test_an_entry_does_not_wait_for_a_long_call_in_its_shard",
         "violation of sharing",
     ),
     Mutant(
