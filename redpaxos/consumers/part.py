@@ -26,8 +26,10 @@ class Part:
         """Look at the load, and return whether the record should change. This is due every LOOK_SECONDS."""
         if self._options.kind is Kind.SERIAL:  # No entry can start beside a running call.
             return False
-        self._load.look(now, is_full=self._dispatcher.is_full(now), has_part=self.surplus_count(stored) >= 0)
-        self._wants_mention = self._load.is_hungry and not self._is_other_hungry(stored)
+        is_other_hungry = self._is_other_hungry(stored)
+        has_part = self.surplus_count(stored) >= 0
+        self._load.look(now, is_full=self._dispatcher.is_full(now), has_part=has_part, is_other_hungry=is_other_hungry)
+        self._wants_mention = self._load.is_hungry and not is_other_hungry
         return self._should_give_way(stored, now) != self._load.gives_way or self.hungry(stored) != stored.record.hungry
 
     def surplus_count(self, stored: StoredConsumer) -> int:
@@ -81,6 +83,7 @@ class Part:
     def _should_give_way(self, stored: StoredConsumer, now: float) -> bool:
         return bool(self._others(stored)) and self._load.should_give_way(
             now,
+            len(stored.workers),
             is_full=self._dispatcher.is_full(now),
             has_part=self.surplus_count(stored) >= 0,
             is_other_hungry=self._is_other_hungry(stored),
