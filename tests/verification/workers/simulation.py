@@ -192,6 +192,7 @@ class _Run:
             *((module, "Bell", partial(Bell, loop)) for module in ("clock", "feed", "worker")),
             ("dispatcher", "time", lambda: 1024 + loop.now),
             ("dispatcher", "_HUNG", {}),
+            ("tenure", "_random", self.rng.random),
             ("feed", "start_thread", lambda _, act: loop.spawn(act)),
             ("feed", "never_ends_silently", lambda function: function),
             ("dispatcher", "Schedule", _Schedule),
