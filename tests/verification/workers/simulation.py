@@ -40,6 +40,7 @@ from tests.verification.workers.loop import Bell, Lock, Loop, Process
 _LIMIT_SECONDS = 0.5
 _PHASE_SECONDS = 120.0
 _WAIT_SECONDS = 2.0
+_PAGE_SECONDS = 0.006  # About the mean time for a request and its response.
 # What a call for a bad entry can do: how long it takes, and what it raises.
 _OUTCOMES = {
     "succeeds": (0.01, None),
@@ -368,8 +369,10 @@ class _Run:
         while True:
             self.loop.sleep(0.1)
             since = {each: since.get(each, self.loop.now) for each in self._needlessly_waiting()}
+            # The model's pages may be tiny, so that a new owner needs many more of them than in a real log.
+            seconds = _WAIT_SECONDS + _PAGE_SECONDS * (len(self.log.entries) // self.log.page_count)
             for revision, began in since.items():
-                self.loop.require(self.loop.now < began + _WAIT_SECONDS, "sharing", f"{revision} waits needlessly")
+                self.loop.require(self.loop.now < began + seconds, "sharing", f"{revision} waits needlessly")
 
     def _needlessly_waiting(self):
         """Return the entries that a worker with a free call could start."""

@@ -40,8 +40,12 @@ def test_a_new_owner_repeats_the_call_for_a_dead_letter_that_is_due_after_a_hang
     check([563339938])
 
 
-def test_a_worker_that_joins_again_does_not_repeat_its_own_running_call():
-    check([361])
+def test_a_stream_that_is_ahead_of_its_shard_repeats_nothing():
+    check([497])
+
+
+def test_a_worker_without_room_for_keys_reports_that():
+    check([312])
 
 
 def test_an_entry_does_not_wait_for_a_long_call_in_its_shard():

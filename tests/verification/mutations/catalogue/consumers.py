@@ -172,7 +172,7 @@ MUTANTS = (
         "schedule.is_blocked",
         "False",
         "a worker makes progress, or reports the limit that stops it",
-        SIMULATION,
+        SEEDS + "test_a_worker_without_room_for_keys_reports_that",
         "violation of",
     ),
     Mutant(
@@ -258,7 +258,7 @@ MUTANTS = (
         "self._occupied[backlog.name] = backlog",
         "self._occupied[''] = backlog",
         OVERLAP,
-        SEEDS + "test_a_worker_that_joins_again_does_not_repeat_its_own_running_call",
+        SIMULATION,
         "violation of",
     ),
     Mutant(
@@ -426,7 +426,7 @@ MUTANTS = (
         "backlog.last < self.fresh.position or",
         "True or",
         REPEATS,
-        SIMULATION,
+        SEEDS + "test_a_stream_that_is_ahead_of_its_shard_repeats_nothing",
         "violation of",
     ),
     Mutant(
