@@ -119,15 +119,13 @@ def test_a_consumer_passes_whole_pages_of_erased_entries(client, options):
     assert (shown(seen), consumer.status().lag) == ([1, 2], 0)
 
 
-@pytest.mark.parametrize("options", [{}, {"retry_parked": 600}, {"retry_parked": 600, "concurrency": 2}])
-def test_a_stream_that_is_parked_at_an_erased_entry_continues_at_a_retry(client, options):
+@pytest.mark.parametrize("options", [{}, {"retry_parked": None}, {"concurrency": 2}])
+def test_a_stream_that_is_parked_at_an_erased_entry_continues(client, options):
     client.stream("ann").append(0, 1)
     consumer = client.consumer("c", ttl=60)
     consumer.run(lambda entry: 1 / entry.value, follow=False, attempts=1)
-    client.erase([1])
     assert consumer.status().parked
-    if not options:
-        consumer.retry()
+    client.erase([1])
     seen = []
     consumer.run(seen.append, follow=False, **options)
     assert shown(seen) == [1]

@@ -225,4 +225,5 @@ def test_pauses_of_over_a_day_are_found_and_an_endless_stored_one_is_listed(work
     edit_streams(ConsumerKeys(client.kv, "billing"), store_endless, 60, names=["order/2"])
     assert [each.revision for each in longest_pauses(client.kv, 60)["billing"]] == [2, 3]
     status = workers.status()
-    assert (status.parked, (status.waiting[2].until - datetime.now(UTC)).days) == ([], 29)
+    days = (status.waiting[2].until - datetime.now(UTC)) / timedelta(days=1)
+    assert (status.parked, round(days)) == ([], 30)
