@@ -231,7 +231,7 @@ class ValueCodec:
         for kind in filter(is_typeddict, self._kinds):
             for key in mapping.keys() - class_hints(kind).keys():
                 # That version may treat a string as a date, or a list as a set.
-                if isinstance(mapping[key], str | list | dict):
+                if isinstance(mapping[key], str | list | dict | frozendict):
                     raise TypeError(f"{kind.__name__} does not declare the key {key!r}, so its type is not known")
 
     def _build(self, kind: Any, content: Any, unknown: Unknown) -> object:

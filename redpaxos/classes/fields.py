@@ -214,8 +214,10 @@ def without_sets(value: Any) -> Any:
         return tuple(sorted(map(without_sets, value), key=encode))
     if isinstance(value, list | tuple):
         return tuple(map(without_sets, value))
-    if isinstance(value, dict):
-        return {without_sets(key): without_sets(item) for key, item in value.items()}
+    if isinstance(value, dict | frozendict):
+        # A frozendict may be a key or the item of a set.
+        kind = dict if isinstance(value, dict) else frozendict
+        return kind({without_sets(key): without_sets(item) for key, item in value.items()})
     if _is_record(value.__class__):
         value = copy(value)
         # A record may be frozen.

@@ -177,6 +177,11 @@ class LiveField:
         self._stored_keys = {}
         if isinstance(value, dict):
             self._write_entries(value, entries)
+        elif isinstance(value, frozendict):
+            # An earlier version may have annotated the field as a dict.
+            thawed = dict(value)
+            self._write_entries(thawed, entries)
+            value = frozendict(thawed)
         elif entries:
             # An item of a set is its own key. The annotation may have changed from one collection to another.
             load = self._load_key if isinstance(value, set | frozenset) else self._load_part

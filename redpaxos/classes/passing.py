@@ -30,6 +30,7 @@ _ANY = types.AnyType()
 _PLAIN = frozenset({str, int, float, bool, bytes, type(None)})
 _PLAIN_TYPES = (types.StrType, types.IntType, types.FloatType, types.BoolType, types.BytesType, types.NoneType)
 _COLLECTIONS = (list, tuple, set, frozenset)
+_MAPPINGS = (dict, frozendict)
 # The containers of these packages, such as a defaultdict, hold nothing but their items.
 _KNOWN_PACKAGES = ("builtins", "collections", "redpaxos")
 _ABSENT = object()
@@ -170,7 +171,7 @@ def _may_convert(pair: _Pair) -> bool:
     """Return whether a value is allowed to arrive as another class. Its parts must still be preserved."""
     kind: type = type(pair.sent)
     is_known = kind.__module__.partition(".")[0] in _KNOWN_PACKAGES
-    if isinstance(pair.sent, dict):
+    if isinstance(pair.sent, _MAPPINGS):
         # A user-defined container subclass may hold data besides its items, which would be lost.
         return is_known
     if _is_record(kind):
@@ -195,17 +196,17 @@ def _keeps_data(pair: _Pair) -> bool:
     if _is_record(pair.sent.__class__):
         becomes_base = isinstance(pair.sent, type(pair.arrived))
         return not becomes_base and not undeclared_paths(encode(without_sets(pair.sent)), pair.declared)
-    return not (isinstance(pair.sent, (dict, *_COLLECTIONS)) and _public_attributes(pair.sent))
+    return not (isinstance(pair.sent, (*_MAPPINGS, *_COLLECTIONS)) and _public_attributes(pair.sent))
 
 
 def _converted_parts(pair: _Pair) -> Iterable[_Pair]:
     """Return the parts of a value that arrives as another class, such as a record as a dict."""
-    if isinstance(pair.sent, (dict, *_COLLECTIONS)):
+    if isinstance(pair.sent, (*_MAPPINGS, *_COLLECTIONS)):
         return _parts(pair)
     if not _is_record(pair.sent.__class__):
         return ()
     sent = {field.encode_name: getattr(pair.sent, name) for name, field in _fields(pair.sent.__class__).items()}
-    if isinstance(pair.arrived, dict):
+    if isinstance(pair.arrived, _MAPPINGS):
         # The encoding of a Struct may add a tag, and omit defaults.
         return _entries(pair._replace(sent={key: sent.get(key, value) for key, value in pair.arrived.items()}))
     return _attributes(pair._replace(sent=sent)) if _is_record(pair.arrived.__class__) else ()
@@ -215,7 +216,7 @@ def _parts(pair: _Pair) -> Iterable[_Pair]:
     """Return the parts of a value. Raise _DifferenceError if their number differs, or if a leaf value differs."""
     if _is_record(pair.arrived.__class__):
         return _attributes(pair)
-    if isinstance(pair.sent, dict):
+    if isinstance(pair.sent, _MAPPINGS):
         return _entries(pair)
     if isinstance(pair.sent, _COLLECTIONS):
         return _items(pair)
@@ -238,7 +239,7 @@ def _attributes(pair: _Pair) -> Iterator[_Pair]:
     """Yield the attributes of a record, which may have been sent as a dict or a list."""
     fields = _fields(pair.arrived.__class__)
     sent: dict[Any, object]
-    if isinstance(pair.sent, dict):
+    if isinstance(pair.sent, _MAPPINGS):
         names = {field.encode_name: field.name for field in fields.values()}
         sent = {names.get(key, key): value for key, value in pair.sent.items()}
     elif isinstance(pair.sent, _COLLECTIONS):
@@ -265,7 +266,7 @@ def _entries(pair: _Pair) -> Iterator[_Pair]:
     """Yield the keys and values of a dict."""
     if len(pair.sent) != len(pair.arrived):
         raise _DifferenceError(pair, "a key would be lost")
-    declared = _member(pair.declared, types.DictType | types.TypedDictType)
+    declared = _member(pair.declared, types.DictType | types.FrozenDictType | types.TypedDictType)
     key_type = getattr(declared, "key_type", _ANY)
     value_type = getattr(declared, "value_type", _ANY)
     field_types = {field.name: field.type for field in getattr(declared, "fields", ())}

@@ -39,7 +39,7 @@ _COLLECTIONS: dict[type, Any] = {
     types.VarTupleType: tuple,
 }
 _ARRAYS = (*_COLLECTIONS, types.TupleType, types.NamedTupleType)
-_MAPS = (types.DictType, types.TypedDictType, types.DataclassType, types.StructType)
+_MAPS = (types.DictType, types.FrozenDictType, types.TypedDictType, types.DataclassType, types.StructType)
 # The header size of a MessagePack map or array, by its first byte.
 _MAP_HEADERS = dict.fromkeys(range(0x80, 0x90), 1) | {0xDE: 3, 0xDF: 5}
 _ARRAY_HEADERS = dict.fromkeys(range(0x90, 0xA0), 1) | {0xDC: 3, 0xDD: 5}
@@ -133,11 +133,12 @@ def _load_array(info: Any, items: list[bytes], unknown: Unknown) -> object:
 
 
 def _load_map(info: Any, plain: bytes, unknown: Unknown) -> object:
-    if isinstance(info, types.DictType):
-        return {
+    if isinstance(info, types.DictType | types.FrozenDictType):
+        entries = {
             load_plain(info.key_type, key, unknown): load_plain(info.value_type, value, unknown)
             for key, value in entries_of(plain)
         }
+        return entries if isinstance(info, types.DictType) else frozendict(entries)
     stored = {name: bytes(raw) for name, raw in decode(plain, type=dict[str, Raw]).items()}
     if isinstance(info, types.TypedDictType):
         declared = {field.name: field.type for field in info.fields}

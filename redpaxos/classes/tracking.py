@@ -282,7 +282,7 @@ class Fingerprint:
 def _reader_of(kind: Any) -> Callable[[Any], Iterable[object]] | None:
     """Return a function that lists the contents of an object of this type, or None if the type has no contents."""
     # An OrderedDict has its own order, which the methods of `dict` do not see.
-    if issubclass(kind, OrderedDict):
+    if issubclass(kind, OrderedDict | frozendict):
         return lambda mapping: [*mapping, *mapping.values()]
     if issubclass(kind, defaultdict):
         return lambda mapping: [mapping.default_factory, *dict.keys(mapping), *dict.values(mapping)]

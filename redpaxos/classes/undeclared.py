@@ -74,7 +74,7 @@ def _parts(value: Raw, declared: types.Type, *, is_map: bool) -> list[tuple[Raw,
             return [(value, declared.type)]
         case types.UnionType():
             return [(value, member) for member in declared.types]
-        case types.DictType() if is_map:
+        case types.DictType() | types.FrozenDictType() if is_map:
             part_types = (declared.key_type, declared.value_type)
             return [(part, part_types[index % 2]) for index, part in enumerate(_keys_and_values(bytes(value)))]
         case types.CollectionType() if not is_map:

@@ -32,7 +32,7 @@ from redpaxos.classes.unreadable import Unreadable
 
 SCALARS = frozenset({int, str, bytes, bool, NoneType})
 COLLECTIONS = (list, tuple, set, frozenset, deque)
-MAPPINGS = (dict, defaultdict, OrderedDict, Counter)
+MAPPINGS = (dict, frozendict, defaultdict, OrderedDict, Counter)
 SIMPLE = (str, bytes, bool, NoneType, float, bytearray, date, timedelta, Decimal, UUID)
 STORABLE = frozenset({*COLLECTIONS, *MAPPINGS, *SIMPLE, int, datetime, time})
 WITHOUT_PARTS = SCALARS | {Unreadable}
@@ -172,12 +172,14 @@ def _reachable(waiting: list[Any], without: object = None) -> dict[int, Any]:
 def _members(part: object) -> Iterable[object]:
     if isinstance(part, dict):
         return [*dict.keys(part), *dict.values(part)]
+    if isinstance(part, frozendict):
+        return [*part, *part.values()]
     return part if isinstance(part, COLLECTIONS) else ()
 
 
-def pairs_of(mapping: dict[Any, Any]) -> Iterable[tuple[Any, Any]]:
+def pairs_of(mapping: dict[Any, Any] | frozendict[Any, Any]) -> Iterable[tuple[Any, Any]]:
     """Return the entries of a mapping in order, bypassing the tracking of a TrackingDict."""
-    return mapping.items() if isinstance(mapping, OrderedDict) else dict.items(mapping)
+    return mapping.items() if isinstance(mapping, OrderedDict | frozendict) else dict.items(mapping)
 
 
 def parts_of(value: object) -> list[Any]:
@@ -216,7 +218,7 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
         if mine.keys() != theirs.keys():
             return False
         pairs = zip(mine.values(), map(theirs.get, mine), strict=False)
-    elif isinstance(one, dict):
+    elif isinstance(one, MAPPINGS):
         has_same_factory = getattr(one, "default_factory", None) is getattr(other, "default_factory", None)
         return has_same_factory and is_same(list(pairs_of(one)), list(pairs_of(other)), with_private)
     elif isinstance(one, set | frozenset):
@@ -227,12 +229,17 @@ def is_same(one: Any, other: Any, with_private: bool = True) -> bool:
         pairs = zip(one, other, strict=False)
     else:
         # Equal values may differ in time zone or precision, and NaN is not equal to itself.
-        return repr(one) == repr(other)
+        return repr(one) == repr(other) and not _is_unknown_container(kind)
     if isinstance(one, COLLECTIONS) and len(one) != len(other):
         return False
     if kind not in (list, tuple) and not _has_same_extras(one, other, with_private):
         return False
     return all(left is right or is_same(left, right, with_private) for left, right in pairs)
+
+
+def _is_unknown_container(kind: type) -> bool:
+    """Return whether parts_of() cannot list what this type holds. A change inside would be lost, so none is stored."""
+    return issubclass(kind, Iterable) and kind not in STORABLE and not issubclass(kind, Enum)
 
 
 def _has_same_extras(one: Any, other: Any, with_private: bool) -> bool:
@@ -260,7 +267,8 @@ def holds_data(value: Any, owner: type) -> bool:
     if issubclass(kind, IOBase | type | Enum):
         return False
     is_own = kind.__module__.partition(".")[0] in (owner.__module__.partition(".")[0], "collections")
-    is_data = issubclass(kind, (*COLLECTIONS, dict, bytearray, array, Iterator, SimpleNamespace, Fraction, complex))
+    is_container = issubclass(kind, (*COLLECTIONS, *MAPPINGS, bytearray, array, Iterator, SimpleNamespace))
+    is_data = is_container or issubclass(kind, Fraction | complex)
     return is_data or is_record(kind) or (is_own and not callable(value))
 
 
@@ -303,7 +311,7 @@ def held_by(part: Any) -> list[object]:
     """Return the direct children of an object that holds data."""
     if read := _state_reader(part.__class__):
         return [read(part)]
-    if isinstance(part, dict):
+    if isinstance(part, MAPPINGS):
         return [one for pair in pairs_of(part) for one in pair]
     if isinstance(part, set | frozenset):
         return sorted(part, key=hash)

@@ -114,8 +114,8 @@ def _with_times(value: Any, place: bytes, replace: Callable[[bytes, datetime], d
         for name in declared_fields(kind):
             assign(value, name, part(name, getattr(value, name)))
         return value
-    if kind is dict:
-        return {part(("key", key), key): part(("value", key), item) for key, item in value.items()}
+    if kind in (dict, frozendict):
+        return kind((part(("key", key), key), part(("value", key), item)) for key, item in value.items())
     if kind in (set, frozenset):
         return kind(part(item, item) for item in value)
     if isinstance(value, list | tuple):

@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 
 COLLECTIONS = (list, tuple, set, frozenset, deque)
-_DICTS = (dict, OrderedDict, Counter)
+_DICTS = (dict, frozendict, OrderedDict, Counter)
 """Any other dict subclass is decoded as an equal plain dict."""
 
 

@@ -135,9 +135,9 @@ def _plain(value: Any, holders: tuple[int, ...] = ()) -> Any:
         return int(value) if value == int(value) else Decimal(f"{value:f}".rstrip("0"))
     if kind in (list, tuple, set, frozenset):
         return kind(_plain(member, holders) for member in value)
-    if kind is dict:
+    if kind in (dict, frozendict):
         pairs = [_plain(pair, holders) for pair in value.items()]
-        return dict(sorted(pairs, key=lambda pair: repr(pair[0])))
+        return kind(sorted(pairs, key=lambda pair: repr(pair[0])))
     return value
 
 
@@ -190,7 +190,7 @@ def _held_by(part: Any) -> list[Any]:
     """Return the objects that `part` references. Returns an empty list for a class, a module or a function."""
     if issubclass(type(part), type | ModuleType | FunctionType):
         return []
-    if type(part) is dict:
+    if type(part) in (dict, frozendict):
         return [*part, *part.values()]  # gc.get_referents() omits the string keys of a dict.
     return gc.get_referents(part)
 

@@ -239,6 +239,7 @@ RESULTS = [
     (Path("a"), os.PathLike),
     (Counter([1, 1, 2]), Counter[int]),
     (OrderedDict(b=(1,), a=2), OrderedDict),
+    (frozendict(b=(1,), a=2), Any),
     (deque([1]), deque[int]),
     ({"a": [1]}, defaultdict[str, list]),
     (Point(b"a"), Point),

@@ -65,9 +65,9 @@ def _parts(value: Any, ancestors: tuple[int, ...]) -> Iterator[tuple[str, object
     """Yield the direct children of a value, each with its path segment."""
     if is_dataclass(value) or isinstance(value, Struct) or hasattr(type(value), "__attrs_attrs__"):
         yield from ((f".{name}", part) for name, part in _attributes(value).items())
-    elif isinstance(value, dict):
+    elif isinstance(value, dict | frozendict):
         # `dict.items` keeps the runner from counting every entry as used by the next call.
-        entries = value.items() if isinstance(value, OrderedDict) else dict.items(value)
+        entries = value.items() if isinstance(value, OrderedDict | frozendict) else dict.items(value)
         for index, (key, part) in enumerate(entries):
             yield f".keys()[{index}]", key
             yield f"[{key!r}]" if type(key) is str else f".values()[{index}]", part
