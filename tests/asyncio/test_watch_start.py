@@ -19,13 +19,12 @@ def run(client: Client, body) -> None:
     asyncio.run(main())
 
 
-@pytest.fixture
-def first_read(redpaxos_cluster, monkeypatch):
-    """Return a reply for which the client's first read waits, as if its message were delayed.
+def delay_first_read(client, monkeypatch):
+    """Return a reply for which the client's next read waits, as if its message were delayed.
 
     Finish it on the client's thread.
     """
-    engine = thread_of(redpaxos_cluster).engine
+    engine = thread_of(client).engine
     ask = engine.reads.ask
     arrival = Reply()
 
@@ -52,21 +51,49 @@ def test_a_watch_has_the_changes_before_its_first_await_and_none_before_its_call
     run(redpaxos_cluster, body)
 
 
-def test_no_write_or_linearizable_read_overtakes_the_start_of_a_watch(redpaxos_cluster, first_read):
+@pytest.mark.parametrize("sees", ["write", "read", "watch"])
+def test_a_late_watch_begins_after_the_last_revision_that_its_client_has_seen(redpaxos_nodes, monkeypatch, sees):
+    client = redpaxos_nodes.connect()
+    other = redpaxos_nodes.connect()
+    other.kv.put("stock", "old")
+    {
+        "write": lambda: client.kv.put("other", ""),
+        "read": lambda: client.kv.get("other"),
+        "watch": lambda: next(client.kv.watch("stock", 1)),
+    }[sees]()
+    other.kv.put("stock", "earlier")
+    delay_first_read(client, monkeypatch)
+
     async def body(kv):
-        changes = kv.watch("stock", timeout=60)
-        for call in (lambda: kv.put("stock", "early", timeout=0.05), lambda: kv.get("stock", timeout=0.05)):
-            with pytest.raises(NotDoneError, match="an earlier watch"):
-                await call()
-        assert await kv.get("stock", consistency="stale") is None
-        writing = asyncio.create_task(kv.put("stock", "late"))
-        asyncio.get_running_loop().call_soon(thread_of(redpaxos_cluster).post, first_read.finish)
-        assert (await anext(changes)).revision == (await writing).revision
+        watches = [kv.watch("stock"), kv.watch("stock")]
+        other.kv.put("stock", "later")
+        for changes in watches:
+            assert [(await anext(changes)).value for _ in range(2)] == [b"earlier", b"later"]
 
-    run(redpaxos_cluster, body)
+    run(client, body)
 
 
-def test_a_watch_that_cannot_begin_fails_instead_of_beginning_later(redpaxos_cluster, first_read):
+def test_a_late_watch_of_a_client_that_has_seen_no_revision_raises_and_can_be_repeated(redpaxos_nodes, monkeypatch):
+    client = redpaxos_nodes.connect()
+    other = redpaxos_nodes.connect()
+    arrival = delay_first_read(client, monkeypatch)
+
+    async def body(kv):
+        changes = kv.watch("stock")
+        other.kv.put("stock", "missed")
+        thread_of(client).post(arrival.finish)
+        with pytest.raises(NotDoneError, match=r"call watch\(\) again"):
+            await anext(changes)
+        changes = kv.watch("stock")
+        other.kv.put("stock", "seen")
+        assert (await anext(changes)).value == b"seen"
+
+    run(client, body)
+
+
+def test_a_watch_that_cannot_begin_fails_instead_of_beginning_later(redpaxos_cluster, monkeypatch):
+    first_read = delay_first_read(redpaxos_cluster, monkeypatch)
+
     async def body(kv):
         changes = kv.watch("stock")
         thread_of(redpaxos_cluster).post(first_read.finish, None, NotDoneError("no quorum"))
@@ -77,11 +104,11 @@ def test_a_watch_that_cannot_begin_fails_instead_of_beginning_later(redpaxos_clu
     run(redpaxos_cluster, body)
 
 
-def test_a_watch_has_the_change_of_another_client_that_follows_its_call(redpaxos_nodes, monkeypatch):
-    monkeypatch.setattr("redpaxos.kv._WATCH_START_SECONDS", 60)  # A busy machine must not look like an outage.
+def test_a_watch_has_the_change_of_another_client_that_follows_its_call(redpaxos_nodes):
     other = redpaxos_nodes.connect()
 
     async def body(kv):
+        await kv.get("stock")
         for number in range(20):
             changes = kv.watch("stock")
             other.kv.put("stock", str(number))
