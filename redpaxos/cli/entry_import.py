@@ -1,5 +1,6 @@
 """Run `redpaxos log import`: check the input, pass its lines to an importer, and report the result."""
 
+import shlex
 from collections.abc import Generator
 from contextlib import closing
 from pathlib import Path
@@ -42,7 +43,7 @@ def import_entries(path: str, import_id: str | None, cluster: Cluster, timeout: 
         except LineError as error:
             return _report(error, "nothing was appended")
         import_id = import_id or default_id(path, is_file=is_file)
-        resume = f"repeat the command with --id {import_id} to resume without duplicates"
+        resume = f"repeat the command with --id {shlex.quote(import_id)} to resume without duplicates"
         record = ImportRecord(thread.engine, import_id, limits.window_seconds, timeout)
         thread.run(record.renew)
         try:

@@ -3,6 +3,7 @@
 import hashlib
 import os
 import secrets
+import shlex
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext
@@ -43,7 +44,7 @@ def default_id(path: str, *, is_file: bool) -> str:
     if is_file:
         return _id_of_file(path)
     import_id = secrets.token_hex(16)
-    say(f"if this import stops, resume it with --id {import_id}")  # Print now, in case of a kill.
+    say(f"if this import stops, resume it with --id {shlex.quote(import_id)}")  # Print now, in case of a kill.
     return import_id
 
 

@@ -1,16 +1,18 @@
 """Append the values of a JSON Lines file to the log through a producer, for `redpaxos propose --lines`."""
 
+import shlex
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Generator
 from concurrent.futures import Future
 from contextlib import closing, suppress
+from itertools import islice
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
 import click
 from msgspec import Raw
 
-from redpaxos.cli.entry_lines import looks_exported
+from redpaxos.cli.entry_lines import is_exported, looks_exported
 from redpaxos.cli.exit_codes import ExitCode, exit_code_of, say
 from redpaxos.cli.imports import Totals, default_id, open_input, print_summary, progress_bar
 from redpaxos.cli.json_lines import LineError, array_advice, read_values
@@ -100,7 +102,7 @@ def import_lines(
         with cluster.connect() as client:
             start_revision = client.end_revision(timeout=timeout)
             import_id = import_id or default_id(path, is_file=is_file)
-            resume = f"repeat the command with --id {import_id} to resume without duplicates"
+            resume = f"repeat the command with --id {shlex.quote(import_id)} to resume without duplicates"
             if contents is not None:
                 _check_sizes(stream, contents, client, import_id, stream_name, headers=headers, timeout=timeout)
             producer = client.producer(
@@ -139,12 +141,30 @@ def import_lines(
     return ExitCode.DONE
 
 
+def _checked_values(stream: BinaryIO) -> Generator[tuple[int, Raw]]:
+    """Yield the lines like read_values(). Raise LineError before the first if the input is not meant for this command.
+
+    A first line that is an array is held back until a second line shows that the input has JSON Lines.
+    """
+    with closing(read_values(stream)) as values:
+        first = list(islice(values, 1))
+        for _, value in first[:1]:
+            if is_exported(value):
+                raise LineError("the lines are entries that `log show` has exported: use redpaxos log import")
+            if advice := array_advice(chr(memoryview(value)[0])):
+                first += islice(values, 1)
+                if len(first) == 1:
+                    raise LineError(f"the only line is an array{advice}; for one entry, use redpaxos propose - < FILE")
+        yield from first
+        yield from values
+
+
 def _checked_contents(file: BinaryIO) -> _Contents:
     """Validate and measure the values, then rewind. All lines are checked first because appends cannot be undone."""
     value_count = 0
     largest_bytes = 0
     try:
-        for _, value in read_values(file):
+        for _, value in _checked_values(file):
             value_count += 1
             largest_bytes = max(largest_bytes, len(value))
     except LineError as error:
@@ -176,8 +196,7 @@ def _check_sizes(
             if index >= imported_count and len(value) > limit_bytes:
                 problem = f"line {number} has {len(value)} bytes, more than the nodes' value_bytes allows"
                 problem += " beside the headers" if headers else ""
-                advice = _advice_on(value) if contents.value_count == 1 else ""
-                raise RejectedError(f"{problem}; nothing was appended{advice}")
+                raise RejectedError(f"{problem}; nothing was appended")
     file.seek(0)
 
 
@@ -196,24 +215,15 @@ def _size_limit(client: Client, largest_bytes: int, timeout: float) -> int:
     return largest_bytes
 
 
-def _advice_on(value: Raw) -> str:
-    return array_advice(chr(memoryview(value)[0]))
-
-
 def _send_all(stream: BinaryIO, producer: Producer, tally: _Tally, headers: Headers | None) -> None:
-    """Send the lines. An input that consists of one array is valid, but is probably not meant as one value."""
-    advice = ""
-    with producer, closing(read_values(stream)) as values:
+    with producer, closing(_checked_values(stream)) as values:
         for index, (number, value) in enumerate(values):
-            advice = "" if index else _advice_on(value)
             if not index and looks_exported(value):
                 say("warning: each whole line becomes a value; to keep streams and ids, use redpaxos log import")
             future = producer.send(value, headers=headers) if headers else producer.send(value)
             tally.pending.append((number, future))
             tally.collect()
     tally.collect()
-    if advice and tally.appended_count:
-        say(f"warning: the only line is an array, which was appended as one value{advice}")
 
 
 def _failure(error: RedpaxosError, lines: tuple[int, int], import_id: str, where: str, resume: str) -> str:

@@ -165,9 +165,24 @@ def test_a_file_of_another_format_gets_advice(redpaxos: Redpaxos, file: Path, co
 
 
 @pytest.mark.server
-def test_a_single_array_is_one_value_with_a_warning(propose: Redpaxos, nodes: LocalCluster, file: Path) -> None:
-    file.write_text("[1, 2]")
-    assert "the only line is an array" in propose("--lines", str(file)).stderr
+@pytest.mark.parametrize("is_pipe", [False, True])
+def test_an_array_and_an_export_are_refused(propose: Redpaxos, nodes: LocalCluster, file: Path, is_pipe: bool) -> None:
+    export = json.dumps({"revision": 1, "ballot": [1, "n1"], "stream": "orders", "value": 1})
+    for content, advice in {"[1, 2]\n\n": "jq -c", f"{export}\n{export}\n": "log import"}.items():
+        file.write_text(content)
+        result = propose("--lines", "-", input=content) if is_pipe else propose("--lines", str(file))
+        assert (result.exit_code, values_in(nodes)) == (2, [])
+        assert advice in result.stderr
+
+
+@pytest.mark.server
+def test_the_advice_to_resume_is_quoted_for_a_shell(propose: Redpaxos) -> None:
+    result = propose("--lines", "-", "--id", "orders (1).jsonl", input="1\n{\n")
+    assert "--id 'orders (1).jsonl' to resume" in result.stderr
+
+
+@pytest.mark.server
+def test_lines_may_be_arrays(propose: Redpaxos, nodes: LocalCluster, file: Path) -> None:
     file.write_text("[1, 2]\n[3]\n")
     assert propose("--lines", str(file)).stderr == ""
     assert values_in(nodes) == [[1, 2], [3]]

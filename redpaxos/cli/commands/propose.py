@@ -1,6 +1,7 @@
 """`redpaxos propose` appends a value to the log; `redpaxos decide` decides a named value once, or prints it."""
 
 import secrets
+import shlex
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -123,7 +124,7 @@ def propose(
 
     A byte order mark and CRLF are ignored. To read from a pipe, pass `--lines -` and an --id; the import then stops at
     the first invalid line. Use a pipe to unpack a compressed file, or to convert a JSON array with `jq -c '.[]'`.
-    Without that conversion, an array on a single line is appended as one value, with a warning.
+    An input whose only line is an array is refused, and so is an export of the log, which needs `log import`.
 
     An invalid line exits with 2, and one above the nodes' size limit with 3. In a file, both are found before anything
     is appended. With a condition, the import stops as soon as another writer appends. With -o json, prints id,
@@ -187,7 +188,8 @@ def _repeatable(request_id: str) -> Iterator[None]:
     try:
         yield
     except KeyboardInterrupt:
-        say(f"interrupted: VALUE may have been appended; to find out, propose it again with --id {request_id}")
+        remedy = f"propose it again with --id {shlex.quote(request_id)}"
+        say(f"interrupted: VALUE may have been appended; to find out, {remedy}")
         raise
 
 
