@@ -55,12 +55,23 @@ def test_a_worker_that_restarts_itself_repeats_nothing(shop):
     assert first.lines()[1:] + second.lines()[1:] == list(map(str, range(1001)))
 
 
-def test_a_repeated_call_appends_its_result_once(shop):
+def test_a_repeated_call_keeps_the_first_result(shop):
     ((order,),) = shop.order({"prices": [2, 3]})
-    for _ in range(2):
-        assert run(shop, "receipts", "--no-follow").await_end() == 0
+    for head in ("", "def sum(prices):\n    return 'another result'\n"):
+        assert run(shop, "receipts", "--no-follow", head=head).await_end() == 0
         shop.client.consumer(shop.name).seek(order.revision)
-    assert [each.value for each in shop.client.stream("receipts").read()] == [{"order": order.key, "total": 5}]
+    receipt = {"order": order.key, "total": 5}
+    assert [each.value for each in shop.client.stream("receipts/till").read()] == [receipt]
+    exec(block_with("handlers.md", "receipts").replace("redpaxos.connect()", "client"), page := {"client": shop.client})
+    assert page["wait_for_receipt"](order) == receipt
+
+
+def test_a_second_prefix_is_refused_and_a_new_consumer_may_begin_at_the_end(shop):
+    shop.order("old")
+    worker = run(shop, "count_from", "--prefix", "mails/", "--prefix", "texts/")
+    assert (worker.await_end(), "one prefix" in worker.process.errors.read_text()) == (2, True)
+    worker = run(shop, "count_from", "--from", "end", "--no-follow")
+    assert (worker.await_end(), worker.lines()[1:]) == (0, [])
 
 
 def test_a_retry_reaches_neither_sentry_nor_the_count_of_failures(shop):

@@ -51,6 +51,16 @@ def test_the_sql_applies_each_entry_once_through_a_restore(tmp_path, unordered):
     assert sales(tmp_path, "entry.key", unordered=unordered) == sorted(ITEMS)
 
 
+def test_two_consumers_can_share_the_database(redpaxos_cluster):
+    redpaxos_cluster.propose("tea", stream="orders")
+    source = block_with("consumers.md", "INTO handled").partition("with redpaxos")[0].replace(":memory:", "shop.db")
+    for name in ("sales", "stock"):
+        exec(source.replace("sales", name), page := {})
+        with closing(page["books"]) as books:
+            redpaxos_cluster.consumer(name).run(page["apply"], follow=False)
+            assert books.execute(f"SELECT item FROM {name}").fetchall() == [("tea",)]
+
+
 def test_the_revision_as_a_key_loses_entries_after_a_restore(tmp_path):
     assert sales(tmp_path, "entry.revision") == ["cake", "jam", "pie", "tea"]
 
@@ -74,7 +84,7 @@ def test_each_order_has_one_receipt_whose_key_no_lost_order_had(tmp_path, unorde
         run(nodes, page["handle"], fail_fast=True, unordered=unordered)
         orders = list(page["cluster"].stream("orders").read())
         page["handle"](orders[0])
-        receipts = [entry.value for entry in page["cluster"].stream("receipts").read()]
+        receipts = [entry.value for entry in page["cluster"].stream("receipts/till").read()]
         assert len(receipts) == len(orders)
         totals |= {receipt["order"]: receipt["total"] for receipt in receipts}
     assert sorted(totals.values()) == list(range(len(ITEMS)))
