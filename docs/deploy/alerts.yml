@@ -68,6 +68,11 @@ groups:
         expr: increase(redpaxos_repaired_rows_total[1h]) > 0 or (redpaxos_repaired_rows_total > 0 unless redpaxos_repaired_rows_total offset 1h)
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} has repaired damaged rows from other nodes. Check its disk, and replace it if this recurs."}
+      - alert: RedpaxosEntriesRefused
+        expr: max by (job) (redpaxos_warning{kind="entries_refused"}) == 1
+        for: 1m
+        labels: {severity: critical}
+        annotations: {summary: "New entries are refused, because the nodes' disks are down to their reserve. Enlarge the disks, or run `redpaxos log trim --before REVISION`."}
       - alert: RedpaxosQuotaNear
         expr: max by (job) (redpaxos_state_bytes / (redpaxos_quota_bytes > 0)) >= 0.8
         for: 5m
@@ -135,7 +140,7 @@ groups:
         labels: {severity: warning}
         annotations: {summary: "A delayed value is overdue by {{ $value | humanizeDuration }}. Check that the cluster commits writes, and see `redpaxos log delayed`."}
       - alert: RedpaxosEarlyWarning
-        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|actor_slow|log_stalled|store_damaged|consumer_parked|consumer_blocked|worker_stuck|delays_overdue|copies_share_disk|members_share_disk"} == 1
+        expr: redpaxos_warning{kind!~"memory_low|quota_near|quota_full|redis_connect_failing|actor_hung|actor_slow|log_stalled|store_damaged|consumer_parked|consumer_blocked|worker_stuck|delays_overdue|copies_share_disk|members_share_disk|entries_refused"} == 1
         for: 10m
         labels: {severity: warning}
         annotations: {summary: "{{ $labels.instance }} reports the warning {{ $labels.kind }}. See its log for the remedy."}

@@ -10,6 +10,7 @@ from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.machines.port import Machine
 from redpaxos.paxos.members import Membership
 from redpaxos.paxos.quorum import Quorum
+from redpaxos.paxos.room import Room
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.storage.cluster_id import ClusterId
 from redpaxos.paxos.storage.formats import Releases
@@ -75,6 +76,8 @@ class NodeContext(Struct, frozen=True):
     is_in_memory: bool = False
     # The disk that holds the event loop's store.
     disk: Disk = UNKNOWN_DISK
+    # Whether that disk, and those of the other nodes, have space for new entries.
+    room: Room = field(default_factory=Room)
     # The state machines that the cluster uses and this node lacks. If there are any, its replica stays without state.
     missing_machines: tuple[str, ...] = ()
     # If the cluster may have abandoned those machines, the slot after their last known call; otherwise 0.

@@ -58,7 +58,7 @@ def test_a_member_that_was_down_shows_its_progress_too():
     ],
 )
 def test_a_low_disk_gets_the_advice_that_works(state, notes, advice):
-    health = Health(answers("n1", disk_free_bytes=1000, **state))
+    health = Health(answers("n1", disk_bytes=10**9, disk_free_bytes=1000, **state))
     [warning] = health.early_warnings()
     assert list(health.load_notes()) == notes
     assert advice in warning.text

@@ -26,6 +26,7 @@ from redpaxos.paxos.replica.completeness import Completeness
 from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
 from redpaxos.paxos.replica.purge import Purge
+from redpaxos.paxos.replica.reclaiming import Reclaiming
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource
 from redpaxos.paxos.replica.state_check import StateCheck
@@ -161,6 +162,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
     assert kinds(assemble_learner(context(), LOG, empty_store())) == [
         *learning,
         ErasureBarrier,
+        Reclaiming,
         Follower,
         RestoreGate,
         WatchTrigger,
@@ -182,6 +184,7 @@ def test_only_the_log_has_roles_for_elections() -> None:
     assert kinds(assemble_learner(context(), DECREE, empty_store())) == learning
     leading = [
         ErasureBarrier,
+        Reclaiming,
         OperationHandler,
         DecisionBroadcaster,
         LogProposer,

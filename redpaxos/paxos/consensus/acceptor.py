@@ -33,6 +33,7 @@ from redpaxos.paxos.messages.wire import (
     Vote,
     VotesPage,
 )
+from redpaxos.paxos.room import Room
 from redpaxos.paxos.storage.reader import AcceptorState, StoreReader
 from redpaxos.paxos.storage.records import Promised, Record, Truncated, Voted
 from redpaxos.paxos.values import value_digest
@@ -52,7 +53,13 @@ class Acceptor(Flushing):
     handles = get_args(AcceptorMessage)
 
     def __init__(
-        self, group: str, store_reader: StoreReader, node: str = "", *, disk: Disk | None = UNKNOWN_DISK
+        self,
+        group: str,
+        store_reader: StoreReader,
+        node: str = "",
+        *,
+        disk: Disk | None = UNKNOWN_DISK,
+        room: Room | None = None,
     ) -> None:
         """`node` is the acceptor's own node. Only that node's replica may trigger truncation."""
         state = store_reader.acceptor_state(group)
@@ -60,6 +67,7 @@ class Acceptor(Flushing):
         self._node = node
         # The disk that holds the votes, or None if they are in memory.
         self._disk = disk
+        self._room = room or Room()
         self._is_decree = is_decree(group)
         # The highest promised ballot. It never decreases, and is at least the ballot of every vote.
         self.promised = state.promised
@@ -124,7 +132,7 @@ class Acceptor(Flushing):
         """Reply to a proposer, leader or learner, or drop votes that are no longer needed."""
         match message:
             case Accept():
-                return self.accept(source, message)
+                return NOTHING if self._room.acceptor_rests(message.ballot) else self.accept(source, message)
             case Prepare():
                 return self.prepare(source, message)
             case AskVotes():

@@ -14,7 +14,7 @@ and 2 is not affected. Ongaro, "Consensus: Bridging Theory and Practice", sectio
 docs/internals/protocol.md#leadership-transfer.
 
 A leader that cannot run a replicated class keeps looking for a node that can. Each such transfer shrinks the leader's
-set of broken classes, so leadership does not flap.
+set of broken classes, so leadership does not flap. A leader that is short of disk space looks for a node that is not.
 
 A hung leader keeps looking for any node that can lead. It receives no votes, and would wait forever in step 2. So it
 resigns in favour of the first node that is ready, whose phase 1 recovers the proposals in flight.
@@ -145,8 +145,9 @@ class LeadershipTransfer:
         self._proposer = proposer
         self._copies = copies
         self._classes = classes
+        self._room = context.room
         self._is_hung = False
-        # How many heartbeats in a row this leader has been hung, or has had a broken class.
+        # How many heartbeats in a row this leader has needed a successor.
         self._search_heartbeats = 0
         settings = context.settings
         tick_seconds = settings.heartbeat_seconds / _TICKS_PER_HEARTBEAT
@@ -245,17 +246,19 @@ class LeadershipTransfer:
         return NOTHING if is_ending else self._ask_ready("", self._take_over_ticks)
 
     def _search_successor(self) -> Effects:
-        """Look for a node that can run more replicated classes than this leader, or for any if this one is hung.
+        """Look for a node with more replicated classes or disk space than this leader, or any if this one is hung.
 
         No transfer begins until such a node replies, so the search does not block other transfers.
         """
         broken = self._classes.known_broken() if self._classes and self._ballot != ZERO else frozenset()
-        needs_successor = bool(broken) or (self._is_hung and self._ballot != ZERO)
+        is_unfit = self._is_hung or self._room.is_short
+        needs_successor = bool(broken) or (is_unfit and self._ballot != ZERO)
         self._search_heartbeats = self._search_heartbeats + 1 if needs_successor else 0
         is_due = self._search_heartbeats < _SEARCH_HEARTBEATS or self._search_heartbeats % _SEARCH_HEARTBEATS == 0
         if not (needs_successor and is_due and isinstance(self.phase, NotTransferring)):
             return NOTHING
-        request = AskReady(self._ballot, self._proposer.next_slot, () if self._is_hung else tuple(sorted(broken)))
+        classes = () if is_unfit else tuple(sorted(broken))
+        request = AskReady(self._ballot, self._proposer.next_slot, classes, needs_room=not self._is_hung)
         return sending(PROPOSERS, request) + sending_local(SlotsAwaited(self._proposer.next_slot))
 
     def _ask_ready(self, transferee: str, ticks: int) -> Effects:

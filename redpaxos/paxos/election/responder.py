@@ -33,6 +33,7 @@ class ElectionResponder:
         self._time = context.time
         self._is_receiving = context.is_receiving
         self._acceptor = acceptor
+        self._room = context.room
         # The priority of this node's proposer; 0 if it has none.
         self._priority = context.priority
         # The highest ballot seen in a heartbeat. Lower ballots get no response.
@@ -81,12 +82,14 @@ class ElectionResponder:
         if is_outdated or message.ballot.node != source:
             return NOTHING
         self.highest = message.ballot
+        self._room.note_heartbeat(message)
         self._has_leader = True
         self._leader_timeout.restart()
         timeout = StartTimer(LEADER_TIMEOUT, self._settings.election_timeout_seconds * _TIMEOUT_SHARE)
-        if not message.wants_echo:
+        if not (message.wants_echo or self._room.is_short):
             return Effects(timers=(timeout,))
-        return Effects(send=(Send(source, Echo(message.ballot, message.bit)),), timers=(timeout,))
+        echo = Echo(message.ballot, message.bit, self._room.is_short)
+        return Effects(send=(Send(source, echo),), timers=(timeout,))
 
     def _expired(self) -> Effects:
         """Consider the leader dead, unless it has proposed something since its last heartbeat."""

@@ -6,9 +6,9 @@ heard from a quorum of acceptors. So a transfer never picks a node that cannot l
 over after it has kept up for a while. A node with priority 0 never leads. See
 docs/internals/protocol.md#leadership-transfer.
 
-A node that cannot run a replicated class makes no offer, since it would have to hand leadership back once elected.
-A hung node neither offers nor confirms. A node that has restarted since it confirmed, and so has lost proposals without
-an id, ignores `TakeOver`. The leader then resumes and commits them.
+A node that cannot run a replicated class, or is short of disk space, makes no offer, since it would have to hand
+leadership back once elected. A hung node neither offers nor confirms. A node that has restarted since it confirmed, and
+so has lost proposals without an id, ignores `TakeOver`. The leader then resumes and commits them.
 
 A *probe* requests any reply from the acceptors, to show that a quorum is reachable.
 """
@@ -59,6 +59,7 @@ class Transferee(Observing):
         self._node = context.node
         self._quorum = context.quorum
         self._time = context.time
+        self._room = context.room
         # Every slot below is learned here.
         self._next_slot = next_slot
         # The ballot of the leader that is waiting for a reply, or ZERO.
@@ -127,6 +128,8 @@ class Transferee(Observing):
 
     def _asked_ready(self, source: str, message: AskReady) -> Effects:
         """Get ready to lead. A node with priority 0 refuses, so that the leader does not wait in vain."""
+        if message.needs_room and self._room.is_short:
+            return NOTHING
         if self._may_take_over(source, message.ballot):
             self._broken_on_leader = frozenset(message.broken_classes) or None
             return self._get_ready(message.ballot, message.chosen_through)
@@ -154,7 +157,7 @@ class Transferee(Observing):
             self._count_own_heartbeat()
             return NOTHING
         self._own_heartbeat_count = 0
-        if message.priority >= self._priority or not self._may_take_over(source, message.ballot):
+        if message.priority >= self._priority or self._room.is_short or not self._may_take_over(source, message.ballot):
             return NOTHING
         if message.ballot != self._outranked_leader:
             self._outranked_leader = message.ballot

@@ -22,6 +22,8 @@ class AskReady(Struct, frozen=True, array_like=True, tag=40, gc=False):
     ballot: Ballot
     chosen_through: Slot
     broken_classes: tuple[NodeName, ...] = ()
+    # Whether a proposer that is short of disk space must not reply (paxos/room.py).
+    needs_room: bool = False
 
 
 class Ready(Struct, frozen=True, array_like=True, tag=41, gc=False):

@@ -16,6 +16,7 @@ upgrade            finalizes the upgrade to a later release
 erasures           the set of erased revisions
 erasure_barrier    tracks whether the replica may lack an erasure, and so must send no value
 purge              reclaims the space of trimmed entries
+reclaiming         follows the leader's trims while the disk is too full to learn them
 wiper              removes erased values from the stored slots
 backup_holds       pauses the purge while a backup reads the log of its moment
 reducer            drops refused commands and operations from the truncated slots that have entries

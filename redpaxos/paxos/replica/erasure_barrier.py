@@ -139,7 +139,9 @@ class ErasureBarrier:
         return tuple(each for each in entries if each.value != ERASED) if ERASED in map(_value_of, entries) else entries
 
     def complete(self, heartbeat: Heartbeat) -> Heartbeat:
-        """Note a heartbeat of this node, and return it with its `erased_end` and `is_recovering` fields filled in."""
+        """Note a heartbeat of this node, and return it with what the replica has erased, trimmed and recovered."""
         self._heartbeat_at_milliseconds = self._time.milliseconds
         erased_end = max(self._erasures.end_slot, self._required_end)
-        return replace(heartbeat, erased_end=erased_end, is_recovering=self._replica.next_slot < self._ready_slot)
+        is_recovering = self._replica.next_slot < self._ready_slot
+        first_revision = self._replica.horizon.first_revision
+        return replace(heartbeat, erased_end=erased_end, is_recovering=is_recovering, first_revision=first_revision)

@@ -49,7 +49,7 @@ def test_a_leader_with_a_broken_class_keeps_leading_and_asking_until_a_node_is_r
     assert leader(broken("")).handle("p1", Expired(HEARTBEAT)) == NOTHING
     transfer = leader(broken("a"))
     sent = [transfer.handle("p1", Expired(HEARTBEAT)).send for _ in range(100)]
-    assert sent[0] == sent[-1] == (Send(PROPOSERS, AskReady(FIRST, 0, ("a",))),)
+    assert sent[0] == sent[-1] == (Send(PROPOSERS, AskReady(FIRST, 0, ("a",), needs_room=True)),)
     assert sent.count(()) > 70
     transfer.handle("p3", Ready(FIRST, priority=0))
     assert transfer.phase == NotTransferring()

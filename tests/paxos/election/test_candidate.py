@@ -71,7 +71,7 @@ def leading() -> Candidate:
 
 def heartbeats(ballot: Ballot, chosen_through: int = 0) -> tuple[Send, ...]:
     """Return what a leader sends at each heartbeat."""
-    return (Send(EVERYONE, Heartbeat(ballot, chosen_through, value_bytes=1024 * 1024)),)
+    return (Send(EVERYONE, Heartbeat(ballot, chosen_through, value_bytes=1024 * 1024, has_room=True)),)
 
 
 # ---- following -------------------------------------------------------------------------------------------------------

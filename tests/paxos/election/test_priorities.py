@@ -51,7 +51,7 @@ def test_a_node_with_priority_0_never_campaigns_but_asks_what_is_chosen() -> Non
 def test_heartbeats_carry_the_leaders_priority() -> None:
     candidate = Candidate(context(priority=3), 0)
     assert (
-        Send(EVERYONE, Heartbeat(FIRST, 0, 3, value_bytes=1024 * 1024))
+        Send(EVERYONE, Heartbeat(FIRST, 0, 3, value_bytes=1024 * 1024, has_room=True))
         in candidate.handle("p1", Elected(FIRST, 0)).send
     )
 

@@ -11,7 +11,7 @@ from redpaxos.paxos.effects import EVERYONE, NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Executed, Expired
 from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
-from redpaxos.paxos.messages.wire import AskChosen
+from redpaxos.paxos.messages.wire import AskChosen, Heartbeat
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.replica.truncation import OBSOLETE, REPORT, Truncation
 from redpaxos.paxos.settings import Settings
@@ -41,6 +41,7 @@ class Node:
         store_reader.write([Truncated(LOG, begins_at)], sync=True)
         node_context = replace(context(name, names, settings), is_in_memory=is_in_memory, disk=OWN)
         self.time = node_context.time
+        self.room = node_context.room
         self.store = store_reader
         self.truncation = Truncation(node_context, store_reader, cast("Replica", self.state))
 
@@ -397,3 +398,13 @@ def test_a_machine_is_not_two_disks_before_and_after_its_reboot():
     assert node.execute(2) == [NOTHING, reports(1, 0)]
     node.report("a4", 9)
     assert node.execute() == [truncates(2, 2)]
+
+
+def test_no_log_is_retained_before_the_snapshot_while_disk_space_is_short() -> None:
+    node = Node(kept_slots=320)
+    node.report("a2", 100)
+    node.execute(100)
+    assert node.truncation.handle("p1", Heartbeat(FIRST, 100)) is NOTHING
+    node.room.note_disk(10**12, 10**6)
+    node.snapshots.saved_slot = 99
+    assert node.truncation.handle("p1", Heartbeat(FIRST, 100)).persist == (Truncated(LOG, 40),)

@@ -302,9 +302,11 @@ def test_a_new_leader_passes_on_the_erasure_that_it_has_yet_to_execute(leader):
     late.receive(heartbeat_of(leader))
     barrier = late.roles.role(ErasureBarrier)
     barrier.handle("a1", Elected(FIRST, 4))
-    assert barrier.complete(Heartbeat(FIRST, 0)) == Heartbeat(FIRST, 0, erased_end=4, is_recovering=True)
+    assert barrier.complete(Heartbeat(FIRST, 0)) == Heartbeat(
+        FIRST, 0, erased_end=4, is_recovering=True, first_revision=1
+    )
     late.learn_from(leader)
-    assert barrier.complete(Heartbeat(FIRST, 4)) == Heartbeat(FIRST, 4, erased_end=4)
+    assert barrier.complete(Heartbeat(FIRST, 4)) == Heartbeat(FIRST, 4, erased_end=4, first_revision=1)
 
 
 def test_a_backup_of_a_lagging_replica_needs_the_erasure_or_a_vote_for_it(leader):

@@ -1,4 +1,4 @@
-"""A node's disk fails or fills up under load: the node stops with a reason, the others continue, and it returns."""
+"""A node's disk fails or fills up under load: the node stops or rests, the others continue, and it returns."""
 
 import os
 import subprocess
@@ -18,7 +18,7 @@ _BACK_SECONDS = 15.0
 _FAIL_OVER_SECONDS = 5.0
 # On one disk of tmpfs: as large as it is at first, and what is left of it when the node has started.
 _ROOM_BYTES, _LEFT_BYTES = 256 * 1024 * 1024, 1024 * 1024
-_FILLING_BYTES, _FILLING_COUNT = 60_000, 2_000
+_FILLING_BYTES, _FILLING_COUNT = 60_000, 200
 
 
 def failing_disk_round(seed: int, count: int, directory: Path, node_count: int = 3, layout: str = NODES) -> Round:
@@ -57,7 +57,7 @@ def _expect_explained_end(arena: Arena, victim: str) -> str:
 
 
 def full_disk_round(seed: int, directory: Path, node_count: int = 3, layout: str = NODES) -> Round:
-    """Fill a node's disk, then free space, and require that the node recovers."""
+    """Leave a node little disk space while the others write much more. Require that it stays up and catches up."""
     chance = Random(seed)
     members = [f"n{number}" for number in range(1, node_count + 1)]
     victim = chance.choice(list(roles_in(layout, members)))
@@ -67,20 +67,17 @@ def full_disk_round(seed: int, directory: Path, node_count: int = 3, layout: str
     ):
         used = os.statvfs(directory / victim)
         resize((used.f_blocks - used.f_bfree) * used.f_frsize + _LEFT_BYTES)
-        _fill(arena, victim)
-        assert "has no space left" in _expect_explained_end(arena, victim)
         arena.recovered("disk is full", [victim], _FAIL_OVER_SECONDS)
+        _fill(arena)
+        assert arena.cluster.is_running(victim), arena.cluster.last_line(victim)
         resize(_ROOM_BYTES)
-        arena.start(victim)
         arena.chronicle.await_more(_BETWEEN, _BACK_SECONDS)
         return arena.judge()
 
 
-def _fill(arena: Arena, victim: str) -> None:
-    """Put large values until the node has stopped."""
+def _fill(arena: Arena) -> None:
+    """Put large values, several times as much as the small disk has left."""
     for number in range(_FILLING_COUNT):
-        if not arena.cluster.is_running(victim):
-            return
         value = f"{number}-".ljust(_FILLING_BYTES, "x")
         invoked = time.monotonic_ns()
         done = arena.client.kv.put(f"own/filling-{number}", value, timeout=_BACK_SECONDS)
@@ -94,7 +91,6 @@ def _fill(arena: Arena, victim: str) -> None:
             RecordedOutcome.DONE,
         )
         arena.chronicle.record("filling", number, filled)
-    raise AssertionError(f"{_FILLING_COUNT} values did not fill the disk of {victim}")
 
 
 class _Disk:

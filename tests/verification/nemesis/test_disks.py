@@ -95,6 +95,6 @@ def test_the_others_continue_when_a_disk_fails_and_its_node_returns_with_another
 @pytest.mark.prove
 @pytest.mark.server
 @pytest.mark.needs("root", "mount namespaces")
-def test_a_node_whose_disk_is_full_stops_and_continues_when_there_is_space(tmp_path: Path) -> None:
-    """This takes some seconds, because it starts a cluster, and one node of it twice."""
+def test_a_node_whose_disk_is_full_rests_and_continues_when_there_is_space(tmp_path: Path) -> None:
+    """This takes some seconds, because it starts a cluster."""
     assert len(full_disk_round(seed=1, directory=tmp_path).faults) == 1

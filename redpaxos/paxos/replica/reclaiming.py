@@ -1,0 +1,38 @@
+"""Let a replica that is short of disk space follow the leader's trims, even while it learns no slot (paxos/room.py).
+
+A trim that the leader has executed is chosen. Applying it early changes no result of execution, because values are
+trimmed before their ids expire, and only the ids affect later slots.
+"""
+
+from typing import get_args
+
+from redpaxos.paxos.context import NodeContext
+from redpaxos.paxos.effects import NOTHING, Effects, sending_local
+from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.messages.local import Deposed, StartCampaign, Trimmed
+from redpaxos.paxos.messages.wire import Heartbeat
+from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.storage.records import Horizon
+
+ReclaimingMessage = Heartbeat | StartCampaign | Deposed
+
+
+class Reclaiming:
+    """Keeps a replica's `Room` up to date, and trims its log ahead of its slots."""
+
+    handles = get_args(ReclaimingMessage)
+
+    def __init__(self, context: NodeContext, replica: Replica) -> None:
+        self._room = context.room
+        self._replica = replica
+
+    def handle(self, source: str, message: ReclaimingMessage) -> Effects:
+        """Note who leads. At a heartbeat, trim as much as this replica has of what the leader has trimmed."""
+        if not isinstance(message, Heartbeat):
+            self._room.is_proposing = isinstance(message, StartCampaign)
+            return NOTHING
+        self._room.note_heartbeat(message)
+        first_revision = min(message.first_revision, self._replica.next_revision)
+        if not self._room.is_short or first_revision <= self._replica.horizon.first_revision:
+            return NOTHING
+        return sending_local(Trimmed(Horizon(LOG, first_revision=first_revision)))
