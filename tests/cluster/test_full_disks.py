@@ -58,7 +58,7 @@ def occupy(cluster, node, left_bytes):
     """Let another program take all but this much of a node's volume. Return its file."""
     path = volume_of(cluster, node) / "other"
     with path.open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, shutil.disk_usage(path).free - left_bytes)
+        os.posix_fallocate(file.fileno(), 0, max(1, shutil.disk_usage(path).free - left_bytes))
     return path
 
 
@@ -111,6 +111,9 @@ def test_a_full_cluster_serves_all_but_new_entries_and_continues_after_the_print
     first = client.propose("first", id="first")
     acknowledged = {}
     fill(client, acknowledged)
+    # The stores' own files vary by a few megabytes, which must not end the shortage.
+    for node in cluster.proposers:
+        occupy(cluster, node, 28 * 1024**2)
 
     assert client.propose("first", id="first").revision == first.revision
     client.propose("due", id="due", delay=0.01)
@@ -127,7 +130,10 @@ def test_a_full_cluster_serves_all_but_new_entries_and_continues_after_the_print
     run(cluster, "backup", str(tmp_path / "backup"))
     assert client.end_revision() == max(acknowledged) + 1
 
-    remedy, last = re.search(r"`redpaxos (log trim .*?)` \(the log has 1 to (\d+)\)", run(cluster, "status")).groups()
+    pattern = r"`redpaxos (log trim .*?)` \(the log has 1 to (\d+)\)"
+    printed = []
+    eventually(lambda: printed.extend(re.findall(pattern, run(cluster, "status"))) or printed)
+    remedy, last = printed[0]
     kept = int(last) - 20
     run(cluster, *shlex.split(remedy.replace("REVISION", str(kept))))
     eventually(lambda: client.propose("after", id="after"))
