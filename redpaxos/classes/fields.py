@@ -187,7 +187,7 @@ def _defaults(record: type) -> dict[str, bytes | None]:
         fields = getattr(type_info(record), "fields", ())
     for field in sorted(fields, key=lambda field: field.name):
         # Any other factory, such as `date.today`, may return a different value in each process.
-        is_plain_factory = field.default_factory in (list, dict, set, frozenset, tuple)
+        is_plain_factory = field.default_factory in (list, dict, frozendict, set, frozenset, tuple)
         default = field.default_factory() if is_plain_factory else field.default
         defaults[field.name] = None if default is msgspec.NODEFAULT else _shape(default, set())
     return defaults
@@ -262,7 +262,7 @@ def _content(value: Any, seen: set[int], depth: int) -> object:
         ]
     if isinstance(value, list | tuple):
         return [_shape(one, seen, depth) for one in value]
-    if isinstance(value, dict):
+    if isinstance(value, dict | frozendict):
         return [[_shape(one, seen, depth) for one in part] for part in (value, value.values())]
     if isinstance(value, set | frozenset):
         return sorted(_shape(one, seen, depth) for one in value)

@@ -54,7 +54,7 @@ def test_a_member_that_was_down_shows_its_progress_too():
         ({"undeleted_entries": 5000}, ["n1 deletes trimmed entries: 5,000 left"], "wait while it deletes"),
         ({"returning_bytes": 10**8}, ["n1 returns free space to the file system: 100 MB left"], "wait while it"),
         ({"unreturnable_bytes": 0}, [], "trim the log and then run redpaxos log wipe"),
-        ({"unreturnable_bytes": 10**9}, [], "new entries reuse the 1,000 MB"),
+        ({"unreturnable_bytes": 10**9}, [], "1,000 MB are free"),
     ],
 )
 def test_a_low_disk_gets_the_advice_that_works(state, notes, advice):

@@ -61,6 +61,7 @@ def test_a_late_watch_begins_after_the_last_revision_that_its_client_has_seen(re
         "read": lambda: client.kv.get("other"),
         "watch": lambda: next(client.kv.watch("stock", 1)),
     }[sees]()
+    assert list(client.kv.watch("stock", 1000, timeout=0)) == []
     other.kv.put("stock", "earlier")
     delay_first_read(client, monkeypatch)
 

@@ -162,6 +162,18 @@ def test_a_node_with_a_smaller_volume_stops_no_write_and_catches_up_after_a_trim
     eventually(lambda: client.propose("after", id="after"))
 
 
+def test_a_node_that_fills_again_while_it_catches_up_follows_a_second_trim(start):
+    cluster, client = start(600, {"n2": 80})
+    acknowledged = {}
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(lambda _: append(client, 650, acknowledged), range(4)))
+    client.trim(max(acknowledged) - 1400)
+    eventually(lambda: "copies the log" in run(cluster, "status") and health(client).nodes["n2"].is_exhausted)
+    kept = max(acknowledged) - 20
+    client.trim(kept)
+    assert_all_have(cluster, client, acknowledged, kept)
+
+
 def test_a_node_that_rests_votes_for_keys_when_another_fails(start):
     cluster, client = start(300)
     leader = cluster.leader(client)

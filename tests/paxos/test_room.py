@@ -11,10 +11,11 @@ from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.election.candidate import ELECTION, Campaigning, Candidate
 from redpaxos.paxos.election.transferee import Transferee
 from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.machines.kv.messages import Restore, encode
+from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Changes, Restore, encode
 from redpaxos.paxos.messages.backups import LoadLog
 from redpaxos.paxos.messages.leadership import AskReady
-from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Expired, StartCampaign
+from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Expired, StartCampaign, Trimmed, Wipe
+from redpaxos.paxos.messages.reads import Answer, Read
 from redpaxos.paxos.messages.wire import (
     DISK_FULL,
     Accept,
@@ -29,9 +30,11 @@ from redpaxos.paxos.messages.wire import (
     Vote,
     VotesPage,
 )
+from redpaxos.paxos.replica.purge import Purge
 from redpaxos.paxos.replica.truncation import Truncation
 from redpaxos.paxos.requests.commands import BACKLOG, CommandHandler
 from redpaxos.paxos.room import RESERVE_BYTES, Room, reserve_of
+from redpaxos.paxos.storage.records import Horizon
 from redpaxos.paxos.values import Command
 from tests.helpers.node_context import BLUE, FIRST, GREEN, MEMBERS, RED, batch, context, empty_store
 from tests.paxos.election.candidates import leaderless
@@ -197,6 +200,18 @@ def test_an_exhausted_node_campaigns_only_after_several_elections_without_a_winn
     assert phases == [False, False, False, True]
 
 
+def test_an_exhausted_node_leaves_every_election_to_the_others_while_they_win():
+    node = context()
+    node.room.note_disk(*EXHAUSTED)
+    candidate = Candidate(node, 0)
+    for number in range(1, 9):
+        candidate.handle("p2", Heartbeat(Ballot(number, "p2"), 0))
+        candidate.handle("p1", Expired(ELECTION))
+        for member in ("a1", "a2"):
+            candidate.handle(member, leaderless(number))
+        assert not isinstance(candidate.phase, Campaigning)
+
+
 def test_a_deposed_leader_forgets_the_shortage_of_its_term():
     node = context()
     candidate = Candidate(node, 0)
@@ -251,6 +266,30 @@ def test_an_exhausted_learner_stores_nothing_and_asks_again_once_it_has_room():
     assert (node.receive(Expired(CATCH_UP)), node.replica.next_slot) == ([], 0)
     node.context.room.note_disk(*SHORT)
     assert node.receive(Expired(CATCH_UP)) == [AskChosen(0)]
+
+
+def test_a_learner_that_rests_sends_its_watchers_to_another_node():
+    node = Node()
+    node.receive(Heartbeat(FIRST, 0))
+    question = encode(Changes("", 1))
+    assert not of_kind(Answer, node.receive(Read(1, KEY_VALUE, question, linearizable=False, waits=True), "c"))
+    node.context.room.note_disk(*EXHAUSTED)
+    node.context.time.milliseconds += 60_000
+    answers = of_kind(Answer, node.receive(Read(2, KEY_VALUE, question, linearizable=False, waits=True), "c"))
+    assert sorted((each.number, each.known) for each in answers) == [(1, False), (2, False)]
+
+
+def test_a_replica_without_state_drops_trimmed_values_once_it_is_short_and_leaves_wipes_alone():
+    node = Node()
+    node.receive(Decided(FIRST, 0, batch(Command("a", b'"secret"'))))
+    node.receive(Decided(FIRST, 1, batch(RED)))
+    node.replica.is_without_state = True
+    node.receive(Trimmed(Horizon(LOG, first_revision=2)))
+    assert node.roles.role(Purge).handle("p1", Mock(spec=Wipe)) is NOTHING
+    assert b"secret" in node.store.learned(LOG, 0, 0)[0].value
+    node.context.room.note_disk(*SHORT)
+    node.receive(Heartbeat(FIRST, 2, first_revision=2))
+    assert b"secret" not in node.store.learned(LOG, 0, 0)[0].value
 
 
 def test_an_exhausted_learner_learns_while_its_node_campaigns():

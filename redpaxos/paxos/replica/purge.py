@@ -72,6 +72,7 @@ class Purge:
         self._store_reader = store_reader
         self._replica = replica
         self._time = context.time
+        self._room = context.room
         self._page_bytes = context.settings.page_bytes
         self._timers = (StartTimer(PURGE, context.settings.snapshot_pause_seconds),)
         # Slots below this one are compacted; None until the value is read from the store.
@@ -87,6 +88,8 @@ class Purge:
 
     def handle(self, source: str, message: PurgeMessage) -> Effects:
         """Purge the next page when the timer expires. Start the timer whenever there may be more to purge."""
+        if self._replica.is_without_state and (isinstance(message, Wipe) or not self._room.is_short):
+            return NOTHING
         if isinstance(message, Wipe):
             return Effects(timers=self._timers) if self.wiper.begin(message) else NOTHING
         if isinstance(message, SnapshotSaved) and not self._note_truncation():
@@ -100,6 +103,9 @@ class Purge:
         if self._replica.backup_holds.is_purge_paused(self._time.milliseconds):
             return Effects(timers=self._timers)
         horizon = self._store_reader.horizon(LOG)
+        if self._replica.is_without_state:
+            # The other steps need a snapshot. This one makes room for the rest of the log, which precedes the snapshot.
+            return self._write(self._replace_values(horizon))
         # Revisions begin at 1, so no entry is trimmed.
         if horizon.first_revision == 1:
             return self._write(self._reducer.next_records(horizon))

@@ -25,6 +25,7 @@ class Reclaiming:
     def __init__(self, context: NodeContext, replica: Replica) -> None:
         self._room = context.room
         self._replica = replica
+        self._was_short = False
 
     def handle(self, source: str, message: ReclaimingMessage) -> Effects:
         """Note who leads. At a heartbeat, trim as much as this replica has of what the leader has trimmed."""
@@ -33,6 +34,9 @@ class Reclaiming:
             return NOTHING
         self._room.note_heartbeat(message)
         first_revision = min(message.first_revision, self._replica.next_revision)
-        if not self._room.is_short or first_revision <= self._replica.horizon.first_revision:
+        # A replica without state purges only during a shortage, so the start of one is reported like a trim.
+        is_news = not self._was_short or first_revision > self._replica.horizon.first_revision
+        self._was_short = self._room.is_short
+        if not (self._room.is_short and is_news):
             return NOTHING
         return sending_local(Trimmed(Horizon(LOG, first_revision=first_revision)))

@@ -250,7 +250,8 @@ class QueryHandler(Flushing, Observing):
         effects = NOTHING
         if self._watches.watchers.size_bytes:
             has_leader = bool(self._leader) or self._ballot != ZERO
-            effects = self._watches.answer_changed() + self._watches.answer_late(has_leader=has_leader)
+            is_following = has_leader and not self._context.room.learner_rests
+            effects = self._watches.answer_changed() + self._watches.answer_late(has_leader=is_following)
         else:
             # There are no watches to check.
             self._watches.needs_check = False
@@ -288,6 +289,8 @@ class QueryHandler(Flushing, Observing):
         return self._forward(reads)
 
     def _read(self, source: str, message: Read) -> Effects:
+        if message.waits and self._context.room.learner_rests:
+            return cannot_answer([(source, message.number)])  # No change would arrive here.
         if message.waits:
             return self._watches.add(source, message, _query_bytes(message))
         if message.linearizable:

@@ -17,8 +17,10 @@ _BETWEEN = 20
 _BACK_SECONDS = 15.0
 _FAIL_OVER_SECONDS = 5.0
 # On one disk of tmpfs: as large as it is at first, and what is left of it when the node has started.
-_ROOM_BYTES, _LEFT_BYTES = 256 * 1024 * 1024, 1024 * 1024
-_FILLING_BYTES, _FILLING_COUNT = 60_000, 200
+_ROOM_BYTES, _LEFT_BYTES = 256 * 1024 * 1024, 16 * 1024 * 1024
+# Another program's file, so that what is left is less than half of the reserve.
+_OTHER_BYTES = 128 * 1024 * 1024
+_FILLING_BYTES, _FILLING_COUNT = 60_000, 400
 
 
 def failing_disk_round(seed: int, count: int, directory: Path, node_count: int = 3, layout: str = NODES) -> Round:
@@ -65,6 +67,7 @@ def full_disk_round(seed: int, directory: Path, node_count: int = 3, layout: str
         _small_disk(directory / victim) as resize,
         Arena("full disk", seed, directory, node_count=node_count, layout=layout, client_count=1) as arena,
     ):
+        (directory / victim / "other").write_bytes(bytes(_OTHER_BYTES))
         used = os.statvfs(directory / victim)
         resize((used.f_blocks - used.f_bfree) * used.f_frsize + _LEFT_BYTES)
         arena.recovered("disk is full", [victim], _FAIL_OVER_SECONDS)
@@ -76,7 +79,7 @@ def full_disk_round(seed: int, directory: Path, node_count: int = 3, layout: str
 
 
 def _fill(arena: Arena) -> None:
-    """Put large values, several times as much as the small disk has left."""
+    """Put large values, more than the small disk has left."""
     for number in range(_FILLING_COUNT):
         value = f"{number}-".ljust(_FILLING_BYTES, "x")
         invoked = time.monotonic_ns()
