@@ -33,8 +33,8 @@ class CommandHandler(Handler):
 
 
 def _line_of(entry: Entry, attempt: int) -> bytes:
-    """Return an entry as the JSON channels show it, with its attempt unless that is the first."""
-    text = chosen_text(LOG, entry).replace(b"\n", b" ").replace(b"\r", b" ").removesuffix(b"}")
+    """Return an entry as the JSON channels show it, with its key, and its attempt unless that is the first."""
+    text = chosen_text(LOG, entry, with_key=True).replace(b"\n", b" ").replace(b"\r", b" ").removesuffix(b"}")
     return text + (b',"attempt":%d}\n' % attempt if attempt > 1 else b"}\n")
 
 

@@ -49,12 +49,12 @@ class Run(Struct, frozen=True, array_like=True, gc=False):
         )
 
     def entries(
-        self, slot: int, ballot: Ballot, head: tuple[str, int], values: Sequence[bytes], time: int
+        self, slot: int, ballot: Ballot, head: tuple[str, int, int], values: Sequence[bytes], time: int
     ) -> list[Entry]:
-        """Return the run's entries, given its append's values. `head` is the append's `id` and `count`."""
+        """Return the run's entries, given its append's values. `head` is the append's `id`, `count` and `due`."""
         values = values[self.value_index : self.value_index + self.count]
-        entry_id, count = ("", 0) if self.value_index else head
-        entries = [Entry(self.revision, slot, ballot, entry_id, values[0], count, time, self.stream, self.version)]
+        entry_id, count, due = ("", 0, 0) if self.value_index else head
+        entries = [Entry(self.revision, slot, ballot, entry_id, values[0], count, time, self.stream, self.version, due)]
         if self.count > 1:
             entries += [
                 Entry(self.revision + offset, slot, ballot, "", value, 0, time, self.stream, self.version + offset)

@@ -1,7 +1,7 @@
 """The values of the log: what clients propose, what a slot carries, and the entries that result."""
 
 from collections.abc import Iterable, Iterator, Sequence
-from hashlib import blake2b
+from hashlib import blake2b, sha256
 from itertools import chain
 from operator import attrgetter
 from typing import TYPE_CHECKING, Annotated
@@ -80,6 +80,8 @@ class Append(Struct, frozen=True, array_like=True, tag=13, gc=False):
     parts: Annotated[tuple[Part, ...], Meta(max_length=MAX_VALUE_COUNT)] = ()
     # Only a restore sets this: the time of the entries in place of the batch's time, or 0 if they have none.
     time: Slot | None = None
+    # Only the append of a delayed value has this: the time for which it was proposed. Since release 16.
+    due: Slot = 0
 
     @property
     def count(self) -> int:
@@ -233,6 +235,8 @@ class Erase(Struct, frozen=True, array_like=True, tag=14, gc=False):
     """Erases the values of these earlier entries (paxos/replica/erasures.py). Since release 10."""
 
     revisions: tuple[Revision, ...]
+    # Whether this completes the erasure of a whole stream, whose delayed values may be in earlier backups.
+    ends_stream: bool = False
 
 
 def describe_revisions(revisions: tuple[int, ...]) -> str:
@@ -293,6 +297,8 @@ class Entry(Struct, frozen=True, array_like=True, gc=False):
     time: Slot = 0
     stream: str = ""
     version: Slot = 0
+    # As in Append. The entry's key is derived from it.
+    due: Slot = 0
 
 
 if TYPE_CHECKING:  # mypy fails on a NewType of a struct.
@@ -301,6 +307,17 @@ if TYPE_CHECKING:  # mypy fails on a NewType of a struct.
         """An entry that a client may get: a result of `Erasures.hide()`, or a decree's, which cannot be erased."""
 else:
     VisibleEntry = Entry
+
+
+def key_of(time: int, revision: int, command_id: str, due: int) -> str:
+    """Return the idempotency key of the entry with these fields. Users store keys, so their forms must never change.
+
+    A restored cluster may append a delayed value again, at another time and revision. So the key of such an entry rests
+    only on what the backup has. Its due time distinguishes it from a later use of the same id.
+    """
+    if due:
+        return f"{due}-d{sha256(command_id.encode()).hexdigest()[:16]}"
+    return f"{time}-{revision}"
 
 
 def value_digest(value: bytes) -> int:

@@ -142,11 +142,11 @@ class OutlinedSlot:
             own_runs = list(grouped)
             if wide := outline.wide_appends.get(index):
                 values = self._values(wide, own_runs)
-                head = wide.id, len(values)
+                head = wide.id, len(values), 0
             else:
                 append = _decode_append(actions[index])
                 values = append.values
-                head = append.id, append.count
+                head = append.id, append.count, append.due
             for run in own_runs:
                 entries += run.entries(
                     self.slot, outline.ballot, head, values, times.time_of(run.revision, outline.time)

@@ -156,7 +156,7 @@ def test_every_node_shows_the_same_log_with_the_keys_of_the_chosen_channel(clust
     eventually(lambda: {cluster("log", "show", "-o", "json", "--node", name).stdout for name in MEMBERS} == {whole})
     entries = logged(cluster)
     assert [entry["revision"] for entry in entries] == list(range(1, len(entries) + 1))
-    assert all(list(entry) == CHANNEL_KEYS for entry in entries)
+    assert all(list(entry) == [*CHANNEL_KEYS, "key"] for entry in entries)
 
 
 def test_a_revision_past_the_end_of_the_log_is_reported(cluster: Redpaxos) -> None:
@@ -216,7 +216,8 @@ def test_a_proposal_from_redis_cli_is_announced_as_chosen_and_is_in_the_log(
         client.publish(f"redpaxos:{CLUSTER}:propose", '{"value": {"hello": "Paxos"}, "id": "by-hand"}')
         received = hearing.get_message(timeout=10)["data"].decode()
     assert json.loads(received)["id"] == "by-hand"
-    assert received in cluster("log", "show", "-o", "json").stdout.splitlines()
+    key = "{time}-{revision}".format_map(json.loads(received))
+    assert f'{received[:-1]},"key":"{key}"}}' in cluster("log", "show", "-o", "json").stdout.splitlines()
 
 
 def test_control_characters_of_a_value_do_not_reach_the_terminal(cluster: Redpaxos) -> None:

@@ -46,8 +46,26 @@ def test_a_value_is_listed_until_it_is_cancelled():
     assert "waits" in run("log lookup a")
     assert "delayed: 1 waiting, " in run("status")
     assert (run("log cancel a"), run("log delayed")) == ("id 'a' is cancelled\n", "")
-    assert run(f"propose tea --id a {LATER}", 3) == "id 'a' is cancelled\n"
+    assert run(f"propose tea --id a --stream s {LATER}", 3) == "id 'a' is cancelled\n"
     assert json.loads(run("log cancel b -o json", 3)) == {"id": "b", "cancelled": False}
+
+
+def test_a_command_and_an_export_have_the_keys_and_an_import_accepts_them(client, tmp_path):
+    run("propose now")
+    run("propose tea --id a --delay -5s")
+    run(f"consumer run keys --no-follow --cluster test -- sh -c 'cat >> {tmp_path}/lines' --")
+    export = run("log show -o json")
+    for text in (export, (tmp_path / "lines").read_text()):
+        assert [json.loads(line)["key"] for line in text.splitlines()] == [entry.key for entry in client.entries()]
+    (tmp_path / "export").write_text(export)
+    assert json.loads(run(f"log import {tmp_path}/export -o json").splitlines()[-1])["skipped"] == 2
+
+
+def test_a_proposal_under_an_id_that_is_in_use_is_refused():
+    run(f"propose tea --id a {LATER}")
+    assert "a delayed value waits under the id 'a'" in run("propose tea --id a", 3)
+    run("log cancel a")
+    assert "needs a new id" in run("propose tea --id a --delay 1h", 3)
 
 
 def test_a_delay_has_units_and_a_retry_finds_the_entry(client):
@@ -62,7 +80,7 @@ def test_a_delay_has_units_and_a_retry_finds_the_entry(client):
 @pytest.mark.parametrize(
     ("options", "code", "cause"),
     [
-        ("1 --delay -1", 2, "from 0 up"),
+        ("1 --delay -4000d", 2, "at most ten years"),
         ("1 --delay 1800000000", 2, "ten years"),
         ("1 --at 1800000000", 2, "not a time with a zone"),
         ("1 --at 2100-01-01T12:00", 2, "not a time with a zone"),

@@ -45,7 +45,7 @@ def test_propose_appends_to_a_stream_if_its_version_matches(client):
     assert run("propose 1 --stream bob --id one").exit_code == 3
     [proposed] = lines_of(run("propose 2 --stream ann -o json"))
     assert (proposed["stream"], proposed["version"]) == ("ann", 2)
-    assert proposed == lines_of(run("log show --from 2 -o json"))[0] | {"mine": True}
+    assert proposed | {"key": f"{proposed['time']}-2"} == lines_of(run("log show --from 2 -o json"))[0] | {"mine": True}
 
 
 def test_lines_are_imported_into_a_stream_once(client, tmp_path):

@@ -77,7 +77,11 @@ def test_role_actors_append_later_and_cancel(redpaxos_network):
         at = datetime.now(UTC) + timedelta(days=1)
         assert proposer.append("tea", id="tea", at=at, timeout=DEADLINE_SECONDS).status == "waiting"
         delayed = proposer.proxy().append("cake", stream="orders", delay=2 * 24 * HOUR, timeout=DEADLINE_SECONDS).get()
+        with pytest.raises(redpaxos.IdWaitingError):
+            proposer.append("tea", id="tea", timeout=DEADLINE_SECONDS)
         assert proposer.proxy().cancel("tea", timeout=DEADLINE_SECONDS).get()
+        with pytest.raises(redpaxos.IdCancelledError):
+            proposer.append("tea", id="tea", delay=1, timeout=DEADLINE_SECONDS)
         clock.shift(timedelta(days=3))
         assert network.chosen().items() >= {"revision": 1, "id": delayed.id, "stream": "orders"}.items()
 
@@ -98,20 +102,20 @@ def test_no_file_has_a_value_after_its_erasure_and_a_wipe(cluster):
         content = b"".join(file.read_bytes() for file in files)
         return {name for name in names if f"PRIVATE {name}".encode() in content}
 
-    names = {"waiting", "cancelled", "released", "overtaken", "kept"}
+    names = {"waiting", "cancelled", "released", "refused", "kept"}
     cluster.start()
     with redpaxos.connect(cluster.url, cluster=cluster.name) as client:
         propose = partial(client.propose, timeout=DEADLINE_SECONDS)
-        for name in ("waiting", "cancelled", "kept", "overtaken"):
+        for name in ("waiting", "cancelled", "kept"):
             propose(f"PRIVATE {name}", id=name, stream="ann" if name == "waiting" else "bob", delay=HOUR)
         propose("PRIVATE released", id="released", stream="ann", delay=0)
-        overtaken = propose("PRIVATE overtaken", id="overtaken", stream="bob")
+        with pytest.raises(redpaxos.IdWaitingError):
+            propose("PRIVATE refused", id="kept", stream="bob")
         eventually(lambda: client.lookup("released", timeout=DEADLINE_SECONDS).status == "committed")
         assert found() == names
         assert client.cancel("cancelled", timeout=DEADLINE_SECONDS)
         assert client.stream("ann").erase(timeout=DEADLINE_SECONDS) == 2
-        client.erase([overtaken.revision], timeout=DEADLINE_SECONDS)
-        assert "PRIVATE" not in repr(list(client.slots(timeout=DEADLINE_SECONDS)))
+        assert "PRIVATE" not in repr(list(client.slots(timeout=DEADLINE_SECONDS))).replace("PRIVATE refused", "")
         client.wipe(timeout=2 * DEADLINE_SECONDS)
         cluster.kill(*cluster.roles)
         assert found() == {"kept"}

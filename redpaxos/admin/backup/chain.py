@@ -14,7 +14,16 @@ from typing import BinaryIO, NamedTuple, cast
 
 from msgspec.structs import replace
 
-from redpaxos.admin.backup.file import Backup, BackupFile, EntryRecord, Header, Record, StreamRecord, verified_checksum
+from redpaxos.admin.backup.file import (
+    Backup,
+    BackupFile,
+    DelaysMark,
+    EntryRecord,
+    Header,
+    Record,
+    StreamRecord,
+    verified_checksum,
+)
 from redpaxos.admin.backup.log import by_command, remains_of
 from redpaxos.admin.backup.progress import Progress
 from redpaxos.errors import NotDoneError, RejectedError
@@ -117,7 +126,7 @@ class BackupChain:
 
     def count[R: Record](self, kind: type[R]) -> int:
         """Return the number of records of one kind. For entries, that includes those which a later trim drops."""
-        if kind is EntryRecord:
+        if kind in (EntryRecord, DelaysMark):
             return self._last.count(kind) + sum(part.backup.count(kind) for part in self._earlier)
         return len(self._streams) if kind is StreamRecord else self._last.count(kind)
 

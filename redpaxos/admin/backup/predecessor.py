@@ -64,6 +64,8 @@ def require_usable(predecessor: Predecessor, state: State) -> None:
         raise NoPredecessorError(f"{name} has writes that the cluster lacks")
     if former.erased_count != moment.erased_count:
         raise NoPredecessorError(f"entries were erased after {name}")
+    if former.slot < moment.stream_erased_end:
+        raise NoPredecessorError(f"a stream was erased after {name}")
 
 
 def find_predecessor(listing: Listing, cluster_id: str, slot: int) -> Predecessor:

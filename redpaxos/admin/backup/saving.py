@@ -13,8 +13,10 @@ from redpaxos.admin.backup.file import (
     ERASED_TEXT,
     SPARSE_FORMAT,
     BackupFile,
+    DelaysMark,
     EntryRecord,
     Header,
+    KeyRecord,
     MachineRecord,
     Record,
     Summary,
@@ -26,7 +28,9 @@ from redpaxos.admin.backup.predecessor import Predecessor, require_usable
 from redpaxos.admin.backup.progress import Progress, tracked
 from redpaxos.admin.backup.state import State
 from redpaxos.errors import NotDoneError, RejectedError
+from redpaxos.paxos.machines.kv.hidden import DELAY_PREFIX
 from redpaxos.paxos.machines.loading import Image
+from redpaxos.paxos.releases import DELAYED_ID_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
 
 KEEP_ADVICE = "name a new file, or replace this one with --force"
@@ -101,6 +105,8 @@ def save(
         tracked(state.decrees(), progress, "saving decrees"),
         [state.summary],
     )
+    if moment.release >= DELAYED_ID_RELEASE:
+        records = _with_delays_mark(records)
     if not isinstance(target, Path):
         write_records(target, records)
     elif force:
@@ -108,6 +114,20 @@ def save(
     else:
         write_file(target, records, lambda: check_replaceable(target, header, state.summary))
     return header, state.summary
+
+
+def _with_delays_mark(records: Iterator[Record]) -> Iterator[Record]:
+    """Yield the records, and a mark before the summary if any of them belongs to a delayed value."""
+    has_delays = False
+    for record in records:
+        match record:
+            case KeyRecord():
+                has_delays |= record.key.startswith(DELAY_PREFIX)
+            case EntryRecord():
+                has_delays |= bool(record.due)
+            case Summary() if has_delays:
+                yield DelaysMark()
+        yield record
 
 
 def _unerased(entries: Iterator[EntryRecord]) -> Iterator[EntryRecord]:

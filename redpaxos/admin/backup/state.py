@@ -124,7 +124,14 @@ class State(ABC):
                 summary.first_id_revision = revision
             yield from (
                 EntryRecord(
-                    entry.revision, entry.id, entry.value.decode(), entry.count, entry.time, entry.stream, entry.version
+                    entry.revision,
+                    entry.id,
+                    entry.value.decode(),
+                    entry.count,
+                    entry.time,
+                    entry.stream,
+                    entry.version,
+                    entry.due,
                 )
                 for entry in page.entries
                 if revision <= entry.revision < end

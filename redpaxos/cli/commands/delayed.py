@@ -16,6 +16,19 @@ if TYPE_CHECKING:
     from redpaxos.client.delays import Delayed
 
 
+class _Delay(Seconds):
+    """A duration that may be negative, as the difference to a time that has just passed is."""
+
+    def __init__(self) -> None:
+        super().__init__(may_be_zero=True)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> float:
+        """Return the seconds, or fail if the text is not a duration."""
+        text = str(value)
+        seconds = super().convert(text.removeprefix("-"), param, ctx)
+        return -seconds if text.startswith("-") else seconds
+
+
 def _parse_time(context: click.Context, parameter: click.Parameter, text: str | None) -> datetime | None:
     if text is None:
         return None
@@ -27,7 +40,7 @@ def _parse_time(context: click.Context, parameter: click.Parameter, text: str | 
 
 def delay_options[Command: Callable[..., Any]](command: Command) -> Command:
     """Add the options that the command gets as `delay` and `at`."""
-    delay = click.option("--delay", type=Seconds(may_be_zero=True), help="Append VALUE after this time, such as 1h30m.")
+    delay = click.option("--delay", type=_Delay(), help="Append VALUE after this time, such as 1h30m.")
     at = click.option("--at", callback=_parse_time, metavar="TIME", help="Append VALUE at this time, with its zone.")
     return delay(at(command))
 
@@ -40,7 +53,7 @@ def check_delay_options(delay: float | None, at: datetime | None, **others: obje
     given = [f"--{name}".replace("_", "-") for name, value in options.items() if value is not None]
     if len(given) > 1 and (delay is not None or at is not None):
         raise click.UsageError(f"{given[0]} cannot be combined with {given[1]}")
-    if delay is not None and 1000 * delay > MAX_DELAY_MILLISECONDS:
+    if delay is not None and abs(1000 * delay) > MAX_DELAY_MILLISECONDS:
         raise click.UsageError("--delay must be at most ten years")
 
 

@@ -42,7 +42,7 @@ class ReadBackup(Struct, frozen=True, array_like=True, tag=70, gc=False):
     position: Slot = 0
     # Read the copy of the replica that has executed this backup's votes.
     has_votes: bool = False
-    # The client's release. Nodes of 0.12 to 0.14 refuse some pages without it.
+    # The client's release. A node refuses a page that the client would not save whole.
     release: Slot = 0
 
 
@@ -118,6 +118,8 @@ class Moment(Struct, frozen=True, array_like=True, gc=False):
     # How many revisions were ever erased, and the highest of them.
     erased_count: Slot = 0
     last_erased_revision: Revision = 0
+    # The slot after the last erasure of a whole stream.
+    stream_erased_end: Slot = 0
 
 
 class SavedDecree(Struct, frozen=True, array_like=True, gc=False):

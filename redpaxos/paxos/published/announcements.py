@@ -15,7 +15,7 @@ from redpaxos.paxos.messages.local import Elected, Executed, Refusal, RefusalCau
 from redpaxos.paxos.messages.wire import NO_PREDECESSOR, OVERLOADED
 from redpaxos.paxos.published.address import Address, address_of
 from redpaxos.paxos.published.channels import CHOSEN, REJECTED, reply_channel
-from redpaxos.paxos.values import ERASED, Entry, LogCommand, VisibleEntry
+from redpaxos.paxos.values import ERASED, Entry, LogCommand, VisibleEntry, key_of
 
 # A rejection quotes this much of a malformed request.
 _QUOTED_CHARACTERS = 200
@@ -37,6 +37,7 @@ class _ChosenText(Struct, omit_defaults=True, gc=False):
     repeated: bool = False
     erased: bool = False
     headers: Raw | None = None
+    key: str = ""
 
 
 class _RejectedText(Struct, omit_defaults=True):
@@ -99,7 +100,7 @@ def addressed_rejection(address: Address, reason: str) -> tuple[Announcement, ..
 
 
 def refusal_of(group: str, refusal: Refusal) -> Announcement:
-    """Return the announcement of an append whose condition did not hold.
+    """Return the announcement of an append whose condition did not hold, or whose id a delayed value has.
 
     It must not have a `revision`, because that field indicates success.
     """
@@ -117,6 +118,10 @@ def refusal_of(group: str, refusal: Refusal) -> Announcement:
         case RefusalCause.EXPIRED_PREDECESSOR:
             reason = 'the id that it must follow has expired; send it without "after"'
             text = _RejectedText(reason, group, append.id, after=append.after)
+        case RefusalCause.WAITING_ID:
+            text = _RejectedText(waiting_reason(append.id), group, append.id)
+        case RefusalCause.CANCELLED_ID:
+            text = _RejectedText(cancelled_reason(append.id), group, append.id)
         case _:
             assert_never(refusal.cause)
     return Announcement(REJECTED, _encoder.encode(text))
@@ -127,6 +132,18 @@ def conflict_reason(refusal: Refusal) -> str:
     if (part := refusal.part) is not None:
         return f"conflict: the last version of {part.stream!r} is {refusal.last_version}, not {part.if_version}"
     return f"conflict: the last revision is {refusal.last_revision}, not {refusal.append.if_last_revision}"
+
+
+def waiting_reason(command_id: str) -> str:
+    """Return the reason for a proposal without a delay, if a delayed value waits under its id."""
+    advice = "a retry needs its delay or time, and anything else needs another id"
+    return f"a delayed value waits under the id {command_id!r}, so nothing was added: {advice}"
+
+
+def cancelled_reason(command_id: str) -> str:
+    """Return the reason for a proposal that is no retry of the cancelled value with its id."""
+    advice = "only a new or rescheduled reminder needs a new id, so drop a retry of the cancelled one"
+    return f"cancelled: the delayed value with the id {command_id!r} is cancelled, and nothing was added; {advice}"
 
 
 def as_replies(announcement: Announcement, names: Iterable[str]) -> tuple[Announcement, ...]:
@@ -170,8 +187,12 @@ def chosen_text(
     *,
     repeated: bool = False,
     last_versions: dict[str, int] | None = None,
+    with_key: bool = False,
 ) -> bytes:
-    """Return the JSON text of an entry, which is the same on every node."""
+    """Return the JSON text of an entry, which is the same on every node.
+
+    Unless `with_key` is set, only a delayed entry has its key, because any other key follows from the text.
+    """
     headers, value = split(entry.value) if entry.value[:2] == MARK else (b"", entry.value)
     text = _ChosenText(
         group,
@@ -189,6 +210,7 @@ def chosen_text(
         repeated,
         entry.value == ERASED,
         Raw(headers) if headers else None,
+        key_of(entry.time, entry.revision, entry.id, entry.due) if with_key or entry.due else "",
     )
     return _encoder.encode(text)
 
@@ -219,6 +241,8 @@ def chosen_texts(group: str, entries: Iterable[VisibleEntry]) -> list[bytes]:
             headers, value = split(value)
             text.headers = Raw(headers)
             text.value = Raw(value)
+        if each.due:
+            text.key = key_of(each.time, each.revision, each.id, each.due)
         texts.append(text)
     return list(map(_encoder.encode, texts))
 

@@ -33,6 +33,8 @@ class EarlyDecisions:
         self._incomplete_until = -math.inf
         # Whether a trim has hidden a decision whose proposal may be queued. The next expire() resets this.
         self.has_gap = False
+        # Whether `counts` may have the refusal of a plain Command. That is rare, so most need no checksum.
+        self.has_plain_refusal = False
 
     @property
     def is_incomplete(self) -> bool:
@@ -51,6 +53,7 @@ class EarlyDecisions:
         self.has_gap = False
         while self.counts and next(iter(self.counts.values()))[1] <= self._time.milliseconds:
             self.counts.popitem(last=False)
+        self.has_plain_refusal = self.has_plain_refusal and bool(self.counts)
 
     def forget_anonymous(self) -> None:
         """Drop the decisions without an id, because all their proposals have arrived, or never will."""
@@ -76,8 +79,9 @@ def values_checksum(command: LogCommand) -> int:
     return crc32(b",".join(command.values))
 
 
-def refusal_checksum(append: Append, *, is_trimmed: bool = False) -> int:
-    """Return the checksum for a refused append, or the one that it has in a trimmed slot, which has empty values."""
+def refusal_checksum(command: LogCommand, *, is_trimmed: bool = False) -> int:
+    """Return the checksum for a refused command, or the one that it has in a trimmed slot, which has empty values."""
+    append = command if isinstance(command, Append) else Append(command.id, command.values)
     conditions = ascii((append.id, append.if_last_revision, append.after, append.parts))
     values = map(bare, append.values) if append.id else append.values  # A retry may have other headers.
     checksum = crc32(conditions.encode(), crc32(b",".join([b""] * len(append.values) if is_trimmed else values)))

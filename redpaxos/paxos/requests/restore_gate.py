@@ -18,7 +18,9 @@ from redpaxos.paxos.groups import LOG, decides_members
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Restore, decode_command
 from redpaxos.paxos.messages.local import Following, JsonCommands, JsonRead, JsonRequest, Message, RestoreBegan
 from redpaxos.paxos.messages.log import (
+    CheckDelays,
     Delay,
+    DelayMany,
     EraseEntries,
     ListStreams,
     LookUpId,
@@ -111,7 +113,7 @@ class RestoreGate:
                 return _with_notice(source, *outcomes)
             case Call() if not is_restorer and _uses_data(message):
                 return _with_notice(source, CallDeclined(message.attempt, RESTORING, self._leader))
-            case TrimLog() | EraseEntries() | Delay() if not is_restorer:
+            case TrimLog() | EraseEntries() | Delay() | DelayMany() | CheckDelays() if not is_restorer:
                 return _with_notice(source)
             case JsonCommands() | JsonRequest() if self._leader not in ("", self._node):
                 # Every node receives a published request, and the leader responds.

@@ -83,7 +83,7 @@ def decide(command: LogCommand, evidence: Evidence, is_own: bool = False, is_tri
     if not has_value(command):
         return Unknown(OVERLOADED)
     if isinstance(evidence, Refusal):
-        return evidence if is_retry(command, evidence.append) else DECIDED_BEFORE
+        return evidence if is_retry(command, evidence.command) else DECIDED_BEFORE
     first = evidence[0]
     if ERASED in [entry.value for entry in evidence]:
         return _id_used(first, "erased") if command.id else DECIDED_BEFORE

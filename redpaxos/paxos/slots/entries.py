@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Sequence
 from itertools import chain, compress, repeat
-from typing import Any
+from typing import Any, cast
 
 import msgspec
 
@@ -13,6 +13,8 @@ from redpaxos.paxos.slots.forms import keeps_commands
 from redpaxos.paxos.storage.reader import DecodedSlot, StoreReader
 from redpaxos.paxos.storage.records import Learned
 from redpaxos.paxos.values import Append, Batch, Command, Entry, LogCommand
+
+_Columns = tuple[list[str], list[bytes], list[int], list[int]]
 
 
 class LazyBatch(msgspec.Struct, array_like=True, gc=False):
@@ -25,11 +27,16 @@ class LazyBatch(msgspec.Struct, array_like=True, gc=False):
 
 
 class _SingleValue(msgspec.Struct, array_like=True, tag=Append.__struct_config__.tag, gc=False):
-    """The leading fields of an Append with one value."""
+    """An Append with one value, whose conditions and streams are not decoded."""
 
     id: str
     values: tuple[bytes]
     is_batch: bool = False
+    if_last_revision: int | None = None
+    after: str = ""
+    parts: msgspec.Raw = msgspec.Raw()
+    time: int | None = None
+    due: int = 0
 
 
 class _SingleValues(msgspec.Struct, array_like=True, gc=False):
@@ -72,7 +79,18 @@ def _single_value_entries(learned: Learned) -> tuple[Entry, ...]:
     times = [notes.time_of(run.revision, batch.time) for run in notes.runs] if notes.times else repeat(batch.time)
     return tuple(
         [
-            Entry(run.revision, slot, ballot, each.id, each.values[0], +each.is_batch, time, run.stream, run.version)
+            Entry(
+                run.revision,
+                slot,
+                ballot,
+                each.id,
+                each.values[0],
+                +each.is_batch,
+                time,
+                run.stream,
+                run.version,
+                each.due,
+            )
             for each, run, time in zip(batch.actions, notes.runs, times, strict=False)
         ]
     )
@@ -94,42 +112,45 @@ def time_in(learned: Learned, revision: int) -> int:
 def numbered_entries(slot: int, batch: Batch, revisions: Iterable[int], notes: bytes = b"") -> tuple[Entry, ...]:
     """Return an entry for each value of the batch whose revision is not 0."""
     revisions = list(revisions)
-    ids, values, counts = _columns(commands_in(batch))
+    columns = _columns(commands_in(batch))
     if 0 in revisions:
-        ids, values, counts = _without_refused(ids, values, counts, revisions)
+        columns = _without_refused(columns, revisions)
         revisions = list(filter(None, revisions))
-    noted: Sequence[Iterable[Any]] = (repeat(batch.time),)
+    noted: Sequence[Iterable[Any]] = (repeat(batch.time), repeat(""), repeat(0))
     if notes and revisions:
         noted = noted_columns(notes, range(revisions[0], revisions[-1] + 1), batch.time)
-    return tuple(map(Entry, revisions, repeat(slot), repeat(batch.ballot), ids, values, counts, *noted))
+    ids, values, counts, dues = columns
+    return tuple(map(Entry, revisions, repeat(slot), repeat(batch.ballot), ids, values, counts, *noted, dues))
 
 
-def _without_refused(
-    ids: list[str], values: list[bytes], counts: list[int], revisions: list[int]
-) -> tuple[list[str], list[bytes], list[int]]:
+def _without_refused(columns: _Columns, revisions: list[int]) -> _Columns:
     """Return the columns without the values whose revision is 0."""
-    return list(compress(ids, revisions)), list(compress(values, revisions)), list(compress(counts, revisions))
+    return cast("_Columns", tuple([list(compress(column, revisions)) for column in columns]))
 
 
-def _columns(commands: list[LogCommand]) -> tuple[list[str], list[bytes], list[int]]:
-    """Return the id, value and count of each entry that these commands would add."""
+def _columns(commands: list[LogCommand]) -> _Columns:
+    """Return the id, value, count and due time of each entry that these commands would add."""
     ids: list[str] = []
     values: list[bytes] = []
     counts: list[int] = []
+    dues: list[int] = []
     for command in commands:
         ids.append(command.id)
         if isinstance(command, Command):
             values.append(command.value)
             counts.append(0)
+            dues.append(0)
         elif len(command.values) == 1:
             values += command.values
             counts.append(1 if command.is_batch else 0)
+            dues.append(command.due)
         else:
             more_count = len(command.values) - 1
             ids += [""] * more_count
             values += command.values
             counts += [command.count] + [0] * more_count
-    return ids, values, counts
+            dues += [0] * len(command.values)
+    return ids, values, counts, dues
 
 
 def revisions_of(learned: Learned, batch: Batch, store_reader: StoreReader) -> list[int]:
@@ -167,10 +188,11 @@ def revisions_of(learned: Learned, batch: Batch, store_reader: StoreReader) -> l
 def decode_slot(learned: Learned, store_reader: StoreReader) -> DecodedSlot:
     """Decode a slot, keeping only the values that became entries."""
     batch = decode_batch(learned.value)
-    ids, values, counts = _columns(commands_in(batch))
-    if len(ids) != learned.command_count:
-        ids, values, counts = _without_refused(ids, values, counts, revisions_of(learned, batch, store_reader))
+    columns = _columns(commands_in(batch))
+    if len(columns[0]) != learned.command_count:
+        columns = _without_refused(columns, revisions_of(learned, batch, store_reader))
+    ids, values, counts, dues = columns
     # Revisions are counted backwards, because the first entries may have expired.
     first_revision = learned.first_revision + learned.command_count - len(ids)
-    columns = noted_columns(learned.notes, range(first_revision, first_revision + len(ids)), batch.time)
-    return DecodedSlot(learned.slot, batch.ballot, first_revision, ids, values, counts, *columns)
+    noted = noted_columns(learned.notes, range(first_revision, first_revision + len(ids)), batch.time)
+    return DecodedSlot(learned.slot, batch.ballot, first_revision, ids, values, counts, *noted, dues)

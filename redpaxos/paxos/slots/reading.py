@@ -79,9 +79,8 @@ def entries_at(group: str, revision: int, store_reader: StoreReader) -> tuple[En
     first = revision - slot.first_revision
     own = slice(first, first + (slot.counts[first] or 1))
     columns = slot.ids[own], slot.values[own], slot.counts[own], slot.times[own], slot.streams[own], slot.versions[own]
-    return tuple(
-        map(Entry, range(revision, revision + len(columns[0])), repeat(slot.slot), repeat(slot.ballot), *columns)
-    )
+    revisions = range(revision, revision + len(columns[0]))
+    return tuple(map(Entry, revisions, repeat(slot.slot), repeat(slot.ballot), *columns, slot.dues[own]))
 
 
 def entry_at(group: str, revision: int, store_reader: StoreReader) -> Entry | None:

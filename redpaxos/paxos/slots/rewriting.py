@@ -112,7 +112,8 @@ def compacted(learned: Learned, store_reader: StoreReader) -> bytes | None:
         count = slot.counts[index]
         values = trimmed_values(slot.values[index : index + (count or 1)])
         tail_digest = digest_in(values[-1]) if count > 1 else 0
-        tombstones.append(Tombstone(index - end, slot.ids[index], digest_in(values[0]), count, tail_digest))
+        digest = digest_in(values[0])
+        tombstones.append(Tombstone(index - end, slot.ids[index], digest, count, tail_digest, slot.dues[index]))
         end = index + len(values)
     return _compacted(learned, tombstones, learned.command_count - end) if tombstones else None
 

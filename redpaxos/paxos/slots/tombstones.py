@@ -32,6 +32,8 @@ class Tombstone(Struct, frozen=True, array_like=True, omit_defaults=True, gc=Fal
     count: Slot = 0
     # One digest for all values of a list but the first.
     tail_digest: int = 0
+    # As in `Entry`.
+    due: Slot = 0
 
 
 class CompactedSlot(Struct, frozen=True, array_like=True, gc=False):
@@ -71,6 +73,9 @@ def expand(content: bytes) -> Batch:
     for tombstone in slot.tombstones:
         actions += _without_ids(tombstone.skipped_count)
         first = digest_text(tombstone.digest)
+        if tombstone.due:
+            actions.append(Append(tombstone.id, (first,), due=tombstone.due))
+            continue
         if not tombstone.count:
             actions.append(Command(tombstone.id, first))
             continue

@@ -41,5 +41,6 @@ class WholeSlot:
                 action_index = run.action_index
                 append = _decode_append(batch.actions[action_index])
             time = self._notes.time_of(run.revision, batch.time)
-            entries += run.entries(self.slot, batch.ballot, (append.id, append.count), append.values, time)
+            head = append.id, append.count, append.due
+            entries += run.entries(self.slot, batch.ballot, head, append.values, time)
         return entries

@@ -42,6 +42,7 @@ class DecodedSlot(Struct, frozen=True):
     times: list[int]
     streams: list[str]
     versions: list[int]
+    dues: list[int]
 
 
 class NotesPage(Struct, frozen=True):

@@ -19,6 +19,7 @@ facts              the durable votes, and the values that they have chosen
 incarnations       tracks which copies of a store are stale, and whether each quorum had a witness
 message_checker    compares the messages of nodes with the facts
 reference_replica  the sessions, ephemeral keys and state machines that every replica must have
+delayed_ids        the ids that delayed values keep in use
 recorded_request   one client request and its result
 histories          builds histories for the linearizability checker
 machine_histories  compares the results of state machines with the log

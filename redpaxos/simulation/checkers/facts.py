@@ -57,9 +57,9 @@ class Execution(Struct, frozen=True):
 
 
 class Refusal(Struct, frozen=True):
-    """Why an append was rejected: its predecessor is missing or expired, or a revision or version does not match."""
+    """Why an append was rejected: a missing or expired predecessor, a conflict, or the id of a delayed value."""
 
-    cause: Literal["missing", "expired", "conflict"]
+    cause: Literal["missing", "expired", "conflict", "in use"]
     last_revision: int = 0
     # For a failed `if_version`, in place of `last_revision`: the first such stream, and its last version.
     stream: str = ""
@@ -251,7 +251,7 @@ class Group:
             entry = Entry(len(self.entries) + 1, number, batch.ballot, "", value, 0, time, stream, version)
             if index == 0:
                 is_list = append.is_batch or len(append.values) > 1
-                entry = replace(entry, id=append.id, count=len(append.values) if is_list else 0)
+                entry = replace(entry, id=append.id, count=len(append.values) if is_list else 0, due=append.due)
             self.entries.append(entry)
             if stream:
                 self.streams.setdefault(stream, []).append(entry)
@@ -266,6 +266,8 @@ class Group:
 
     def _refusal(self, append: Append) -> Refusal | None:
         """Return why the log rejects this append now, or None if its conditions hold."""
+        if self.reference.delayed_ids.refuses(append):
+            return Refusal("in use")
         if append.after and append.after not in self.revisions:
             return Refusal("missing")
         if append.after and self.revisions[append.after] < self.first_id_revision:

@@ -49,6 +49,7 @@ from redpaxos.paxos.values import (
     Tick,
     Upgrade,
 )
+from redpaxos.simulation.checkers.delayed_ids import DelayedIds
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
 
 Machines = Mapping[str, Callable[[], Machine]]
@@ -232,6 +233,7 @@ class ReferenceReplica:
         # The highest ballot of a batch so far. Timestamps of later batches with a lower ballot do not count.
         self._highest_ballot = ZERO
         self.ephemeral = EphemeralKeys()
+        self.delayed_ids = DelayedIds()
         # The checksum of all sessions, and all ephemeral keys, before each slot.
         self._checksums = [self._checksum()]
         self._ephemeral_names = [self.ephemeral.names]
@@ -280,6 +282,7 @@ class ReferenceReplica:
                             machine.turn_to(release)
                 case _:
                     pass
+        self.delayed_ids.execute(() if is_late else batch.actions, self.release)
         self._checksums.append(self._checksum())
         self._ephemeral_names.append(self.ephemeral.names)
         return executed

@@ -57,7 +57,7 @@ def test_repeats_of_earlier_calls_and_of_the_same_call_append_nothing(cluster, c
         ({"id": ""}, RejectedError, "empty"),
         ({"stream": ""}, RejectedError, "stream"),
         ({"headers": {"a": 1}}, RejectedError, "header"),
-        ({"delay": 5}, RejectedError, "found 'delay'"),
+        ({"countdown": 5}, RejectedError, "found 'countdown'"),
         ({"if_version": None}, RejectedError, "found 'if_version'"),
     ],
 )

@@ -23,6 +23,7 @@ def text(request):
     ("request_", "delay"),
     [
         (VALUE | {"delay_ms": 0, "at": None}, Delay(0, "a", b"1")),
+        (VALUE | {"delay_ms": -5}, Delay(0, "a", b"1")),
         ({"id": "a", "value": None, "at": AT, "stream": "s"}, Delay(0, "a", b"null", "s", at=AT)),
         (VALUE | {"delay_ms": 5, "headers": {"k": "v"}}, Delay(0, "a", b'<{"k":"v"}\n1', milliseconds=5)),
         ({"cancel": "a", "value": None, "id": None}, Delay(0, "a")),
@@ -37,7 +38,7 @@ def test_a_valid_request_is_never_taken_for_an_ordinary_proposal(request_, delay
 @pytest.mark.parametrize(
     ("request_", "cause"),
     [
-        (VALUE | {"delay_ms": -1}, "expected 0 to ten years, found -1"),
+        (VALUE | {"delay_ms": -AT}, "expected within ten years of 0, found -1800000000000"),
         (VALUE | {"delay_ms": AT}, 'a time belongs in "at"'),
         (VALUE | {"delay_ms": 1.5}, '"delay_ms" must be an integer of milliseconds'),
         (VALUE | {"at": AT // 1000}, "expected Unix milliseconds, not seconds or microseconds"),

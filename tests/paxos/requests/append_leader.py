@@ -34,12 +34,13 @@ class Announcing(Node):
 class Leader(Announcing):
     """The leader of a new cluster. Slot 0 has only the log's first `Upgrade`."""
 
-    def __init__(self, **settings):
+    def __init__(self, release=RELEASE, **settings):
         super().__init__(**settings)
+        self.context.releases.cluster = min(self.context.releases.cluster, release)
         self.receive(StartCampaign(ZERO))
         for acceptor in ("a1", "a2"):
             self.receive(Promise(FIRST, 0, END_SLOT, ()), acceptor)
-        self.receive(Propose((Upgrade(RELEASE),)))
+        self.receive(Propose((Upgrade(release),)))
 
     def publish(self, *requests):
         """Publish requests in one cycle, and return the responses on their reply channels."""

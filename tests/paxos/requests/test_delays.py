@@ -1,5 +1,6 @@
 """A delayed value is appended once when it is due, and every request about it gets a true answer."""
 
+import re
 from unittest.mock import patch
 
 import pytest
@@ -38,6 +39,14 @@ DAY = 24 * 60 * 60 * 1000
 @pytest.fixture
 def leader():
     node = DelayLeader()
+    assert node.ask(**MAIL) == [WAITING]
+    return node
+
+
+@pytest.fixture
+def former():
+    """A leader of release 15, under which an ordinary proposal may take a waiting id."""
+    node = DelayLeader(release=15)
     assert node.ask(**MAIL) == [WAITING]
     return node
 
@@ -81,12 +90,23 @@ def test_values_follow_their_due_times_and_then_their_arrival():
 def test_a_round_is_bounded_and_each_append_needs_its_predecessor():
     leader = DelayLeader()
     for name in "abcd":
-        leader.ask(id=name, value="x" * 100_000, delay_ms=1)
+        leader.ask(id=name, value="x" * 200_000, delay_ms=1)
     leader.hold_votes()
     leader.tick(1)
     leader.vote()
     appends = [each for accept in leader.unanswered for each in commands_in(decode_batch(accept.value))]
     assert [(each.id, each.after) for each in appends] == [("a", ""), ("b", "a"), ("c", "b")]
+
+
+def test_each_round_appends_values_while_it_releases_the_next():
+    leader = DelayLeader()
+    for number in range(30):
+        leader.ask(id=str(number), value="x" * 200_000, delay_ms=1)
+    leader.hold_votes()
+    leader.tick(1)
+    for _ in range(11):
+        leader.vote()
+    assert leader.replica.next_revision == 31
 
 
 def test_a_past_time_means_now():
@@ -124,10 +144,10 @@ def test_a_copy_of_a_pending_request_adds_no_step():
     assert leader.vote() == [WAITING]
 
 
-def test_a_cancelled_id_refuses_retries_until_a_day_after_its_time(leader):
+def test_a_cancelled_id_stays_in_use_until_a_day_after_its_time(leader):
     assert leader.ask(cancel="mail") == leader.ask(cancel="mail") == [{"cancel": "mail", "status": "cancelled"}]
     leader.tick(DAY + 4999)
-    assert leader.ask(**MAIL) == [{"id": "mail", "status": "cancelled"}]
+    assert leader.ask(**MAIL)[0]["reason"].startswith("cancelled: ")
     assert leader.handler.report()["delayed"]["count"] == 0
     leader.tick(1)
     assert leader.ask(cancel="mail") == [{"cancel": "mail", "status": "absent"}]
@@ -136,7 +156,7 @@ def test_a_cancelled_id_refuses_retries_until_a_day_after_its_time(leader):
 
 def test_a_release_that_follows_a_cancellation_has_no_effect(leader):
     leader.ask(cancel="mail")
-    leader.delays.execute(encode(Advance(released=["mail"])))
+    leader.delays.execute(encode(Advance(released=["mail"])), RELEASE)
     assert leader.delays.ticket("mail").status is Status.CANCELLED
 
 
@@ -182,7 +202,8 @@ def test_delays_that_the_clocks_cannot_start_get_the_reason_and_give_way():
 
 
 @pytest.mark.parametrize(("value", "count"), [(MAIL["value"], 0), ("other", 1)])
-def test_an_ordinary_proposal_takes_a_waiting_id_and_a_lost_value_is_reported(leader, value, count):
+def test_in_release_15_an_ordinary_proposal_takes_a_waiting_id_and_a_lost_value_is_reported(former, value, count):
+    leader = former
     assert leader.publish({"id": "mail", "value": value, "stream": "mails"})[0]["revision"] == 1
     leader.tick(1)  # This is long before the due time, by which the id might have expired.
     reason = "another entry has taken the id of this delayed proposal"
@@ -199,7 +220,8 @@ def test_a_value_that_is_stored_just_after_an_entry_with_its_id_is_forgotten():
     assert (leader.ids(), leader.handler.report()) == (["mail"], {})
 
 
-def test_a_new_leader_finds_a_taken_id_that_its_replica_has_not_seen(leader, monkeypatch):
+def test_a_new_leader_finds_a_taken_id_that_its_replica_has_not_seen(former, monkeypatch):
+    leader = former
     monkeypatch.setattr("redpaxos.paxos.requests.delays._CHECK_COUNT", 2)
     for name in "abc":
         leader.ask(id=name, value=1, delay_ms=DAY)
@@ -220,7 +242,7 @@ def test_a_taken_id_that_is_not_in_the_log_keeps_its_value(leader):
 def test_a_released_value_does_not_overtake_an_earlier_one_that_was_stored_late():
     leader = DelayLeader()
     leader.ask(id="b", value=1, delay_ms=100)
-    leader.delays.execute(encode(Advance(released=["b"])))
+    leader.delays.execute(encode(Advance(released=["b"])), RELEASE)
     leader.ask(id="a", value=1, delay_ms=50)
     leader.tick(100)
     assert leader.ids() == ["a", "b"]
@@ -236,7 +258,8 @@ def test_an_ordinary_proposal_that_loses_against_a_release_is_refused(leader):
     assert "revision" not in refusal
 
 
-def test_an_erasure_removes_a_copy_that_waits_under_the_id_of_its_entry(leader):
+def test_an_erasure_removes_a_copy_that_waits_under_the_id_of_its_entry(former):
+    leader = former
     leader.publish({"id": "other", "value": 1}, {"id": "mail", "value": MAIL["value"], "stream": "mails"})
     assert leader.delays.totals.count == 1
     leader.receive(EraseEntries(2, (2,)), "c")
@@ -273,7 +296,11 @@ def test_at_the_limit_only_new_values_are_refused(leader):
         assert answer["status"] == "waiting"
     (refusal,) = leader.ask(id="more", value=1, delay_ms=DAY)
     assert refusal["reason"].startswith("unknown: the delayed proposals fill their limit of 33,554,432 bytes")
-    assert "redpaxos quota set" in refusal["reason"]
+    assert "35 waiting values and with the cancelled ids" in refusal["reason"]
+    advised = re.search(r"raise the quota well above ([\d,]+) bytes with `redpaxos quota set", refusal["reason"])[1]
+    leader.replica.executor.quota.set_limit(int(advised.replace(",", "")) + 2)
+    assert not leader.delays.is_full
+    leader.replica.executor.quota.set_limit(1)
     assert leader.ask(**MAIL) == [WAITING]
     assert leader.publish({"id": "plain", "value": 1})[0]["revision"] == 1
     # The room that a cancellation makes in the same slot is used.
@@ -296,7 +323,8 @@ def test_a_client_gets_the_states_and_refusals(leader):
     assert "not JSON" in ask("b", b"{").reason
     assert (ask("b").status, ask("mail").status) == ("absent", "cancelled")
     leader.tick(5)
-    assert ask("a", b"1") == ask("a") == DelayStatus(7, "committed")
+    assert ask("a", b"2") == ask("a") == DelayStatus(7, "committed")
+    assert ask("a", b"1") == DelayStatus(7, "committed", is_retry=True)
 
 
 def test_a_large_published_value_is_refused_finally_only_if_every_leader_would():

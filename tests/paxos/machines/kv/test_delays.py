@@ -1,6 +1,7 @@
 """The keys of delayed values have a fixed layout, and stay out of the store's history."""
 
 import pytest
+from msgspec.msgpack import decode
 
 from redpaxos.paxos.machines.kv.delays import Advance, Cancel, Delays, Held, Hold, Status, index_of, names_delay_key
 from redpaxos.paxos.machines.kv.hidden import DELAY_PREFIX
@@ -20,13 +21,14 @@ from redpaxos.paxos.storage.formats import RELEASE
 
 HOLD = Hold("mail", 255, Held("ann", b'"PRIVATE"'))
 KEY = DELAY_PREFIX + "totals"
+DIGEST = 612_924_305_647_004_201
 
 
-def store_after(*steps):
+def store_after(*steps, release=RELEASE):
     store = KeyValue()
-    store.turn_to(RELEASE)
+    store.turn_to(release)
     for step in steps:
-        Delays(store).execute(encode(step))
+        Delays(store).execute(encode(step), release)
     return store
 
 
@@ -35,7 +37,8 @@ def items_of(store, prefix=DELAY_PREFIX):
 
 
 def test_the_stored_layout_never_changes():
-    assert encode(HOLD) == b'\x94\x01\xa4mail\xcc\xff\x92\xa3ann\xc4\t"PRIVATE"'
+    assert decode(b'\x94\x01\xa4mail\xcc\xff\x92\xa3ann\xc4\t"PRIVATE"', type=Hold) == HOLD  # As of release 15.
+    assert encode(HOLD) == b'\x95\x01\xa4mail\xcc\xff\x92\xa3ann\xc4\t"PRIVATE"\x00'
     assert (encode(Cancel("a", 1)), encode(Advance(["a"], ["b"]))) == (
         b"\x93\x02\xa1a\x01",
         b"\x93\x03\x91\xa1a\x91\xa1b",
@@ -46,6 +49,37 @@ def test_the_stored_layout_never_changes():
         "ids/delayed/#/stream/3/ann/mail": b"",
         "ids/delayed/#/totals": b"\x93\x01\xcd\x03\x7d\x01",
     }
+
+
+@pytest.mark.parametrize(
+    ("release", "waiting", "cancelled"),
+    [(15, [1, 255, 0], [3, 86_400_255, 0]), (16, [1, 255, 0, 7, 0], [3, 86_400_255, 0, 7, DIGEST])],
+)
+def test_a_ticket_keeps_the_request_only_from_release_16_on(release, waiting, cancelled):
+    hold = Hold("mail", 255, Held("ann", b'{"b": [1.0, "1"], "a": null}'), at=7)
+    for steps, ticket in (([hold], waiting), ([hold, Cancel("mail", 0)], cancelled)):
+        assert decode(items_of(store_after(*steps, release=release))[DELAY_PREFIX + "id/mail"]) == ticket
+    assert items_of(store_after(hold, Cancel("mail", 0), Advance([], ["mail"]), release=release)) == {}
+
+
+def test_the_ids_of_a_snapshot_or_a_backup_are_found():
+    store = store_after(HOLD)
+    copy, restored = store_after(), store_after()
+    views = [Delays(copy), Delays(restored)]
+    assert [view.tickets_of(["mail"]) for view in views] == [{}, {}]
+    copy.restore(store.snapshot())
+    keys = [SavedKey(key, value, 1, 1, 1, 0) for key, value in reversed(items_of(store).items())]
+    for step, page in enumerate([(), *zip(keys, strict=True)]):
+        restored.execute(encode(Restore("x", step, page)))
+        assert views[1].tickets_of(["mail"]) == {}
+    restored.execute(encode(Restore("x", len(keys) + 1, is_last=True)))
+    assert [list(view.tickets_of(["other", "mail"])) for view in views] == [["mail"], ["mail"]]
+
+
+def test_digests_differ_exactly_where_a_retry_does():
+    values = [b"1", b"1.0", b'"1"', b"true", b'{"a":1}', b'[["a",1]]', b"{}", b"[]", b"<erased>"]
+    assert len({Held(stream, value).digest() for value in values for stream in ("", "s")}) == 2 * len(values)
+    assert Held("s", b'<{"k":"v"}\n{"b": 2, "a": "\\u0041"}').digest() == Held("s", b'{"a":"A","b":2}').digest()
 
 
 def test_the_index_of_a_stream_has_no_ids_of_a_longer_name():
