@@ -8,6 +8,8 @@ are set and the log is trimmed. These rules come on top of the invariants of eve
 - not doubled: A value has at most one entry.
 - cancellation certain: A cancelled value never gets an entry, and a cancellation that is too late finds one.
 - in order: Values that wait together get their entries in the order of their due times.
+- one key: A value's entry has the key that follows from its id and the time that it asked for, in every answer too.
+- id in use: Once a value is acknowledged, a *rival* proposal with its id is refused, and never gets an entry.
 """
 
 import json
@@ -15,15 +17,18 @@ import sys
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
+from hashlib import sha256
 from itertools import permutations
 from random import Random
 
-from redpaxos.client.delays import ask
-from redpaxos.errors import NotDoneError, OutcomeUnknownError
+from redpaxos.errors import IdCancelledError, IdWaitingError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.log import Delay
 from redpaxos.paxos.published.channels import PROPOSE, reply_channel
 from redpaxos.paxos.settings import Settings
+from redpaxos.paxos.values import Command
+from redpaxos.rpc.commands import to_decision
+from redpaxos.rpc.delays import ask
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.fault_kinds import WALL_CLOCK_SET
@@ -39,6 +44,8 @@ NOT_EARLY = "not early"
 NOT_DOUBLED = "not doubled"
 CERTAIN = "cancellation certain"
 IN_ORDER = "in order"
+ONE_KEY = "one key"
+ID_IN_USE = "id in use"
 
 _CHAOS_SECONDS = 6.0
 _END_SECONDS = 40.0
@@ -47,6 +54,7 @@ _JUMP_SECONDS = 4.0
 _SKEW_MILLISECONDS = 1100
 _PREFIX = "delayed/"
 _REPLY = "delays"
+_RIVAL = "rivals"
 
 
 @dataclass
@@ -161,6 +169,8 @@ class DelaySimulation(Simulation):
         super()._begin()
         for value in self.values.values():
             self._tasks += [self._loop.start(self._own(value)), self._loop.start(self._retry(value))]
+        rng = self.world.stream("rivals")
+        self._tasks += [self._loop.start(self._rival(value, Random(rng.random()))) for value in self.values.values()]
         self._owner.start()
 
     async def _own(self, value):
@@ -181,6 +191,31 @@ class DelaySimulation(Simulation):
                 self._fail(NOT_LOST, f"a lookup calls {value.id} {position.status}")
         await self._send(value, value.request())
 
+    async def _rival(self, value, rng):
+        """Propose something that is no retry under the id of an acknowledged value, often just as a leader fails."""
+        await self._loop.sleep(rng.choice((value.sent_at, value.due_at - 0.02, rng.randint(1, 5), _CHAOS_SECONDS)))
+        while value.acknowledged_at is None:
+            await self._loop.sleep(self.world.now + 0.01)
+        text = b'"%b rival"' % value.id.encode()
+        request = Delay(0, value.id, text, value.stream, at=_unix(value.due_at))
+        if value.is_cancelled and rng.random() < 0.5:
+            request = Delay(0, value.id, value.text, value.stream, milliseconds=1)
+        kind = rng.choice(("published", "ordinary", "delayed"))
+        if kind == "published":
+            payload = json.dumps({"id": value.id, "value": json.loads(text), "reply": _RIVAL}).encode()
+            with suppress(TransportError):
+                self._publisher.publish(CHANNELS.json_channel(PROPOSE), payload)
+            return
+        try:
+            if kind == "ordinary":
+                await self._owner.engine.commands.commit(LOG, value.id, Command(value.id, text), 1.0)
+            elif (answer := await ask(self._owner.engine, request, 1.0)).status != "committed":
+                self._fail(ID_IN_USE, f"the rival {request} is called {answer.status}")
+        except (IdWaitingError, IdCancelledError) as error:
+            self.counts[f"{kind} {type(error).__name__}"] += 1
+        except NotDoneError, OutcomeUnknownError:
+            return
+
     async def _send(self, value, request):
         """Repeat a request until it has a final answer."""
         key = (value.id, not request.value)
@@ -191,8 +226,12 @@ class DelaySimulation(Simulation):
                 await self._loop.sleep(self.world.now + 0.25)
                 continue
             with suppress(OutcomeUnknownError):
-                answer = await ask(self._owner.engine, request, 1.0)
-                self._note(value, answer.status, answer.due, is_cancellation=not request.value)
+                try:
+                    answer = await ask(self._owner.engine, request, 1.0)
+                except RejectedError as error:
+                    self._note_refusal(value, str(error))
+                else:
+                    self._note(value, answer.status, answer.due, is_cancellation=not request.value)
 
     def _publish(self, request):
         text = {"cancel": request.id}
@@ -207,10 +246,17 @@ class DelaySimulation(Simulation):
         if not payload.startswith(b"{") or _PREFIX.encode() not in payload or endpoint is self._publisher:
             return self._inspect_others(endpoint, channel, payload)
         answer = json.loads(payload)
-        value = self.values[answer.get("cancel") or answer.get("value") or answer["id"]]
-        if "reason" in answer:
-            if not answer["reason"].startswith("unknown:"):
-                self._fail(NOT_LOST, f"{endpoint.name} refuses {value.id}: {answer['reason']}")
+        value = self.values[answer.get("cancel") or answer["id"] or answer["value"]]
+        if "revision" in answer:
+            self._check_key(value, answer.get("key"))
+        if channel == CHANNELS.json_channel(reply_channel(_RIVAL)):
+            if "reason" not in answer:
+                self._fail(ID_IN_USE, f"{endpoint.name} accepts the rival of {value.id}: {answer}")
+            self.counts["published refusal"] += not answer.get("reason", "").startswith("unknown:")
+        elif "reason" in answer:
+            # The channel `rejected` also has the refusals of rivals.
+            if channel == CHANNELS.json_channel(reply_channel(_REPLY)) and not answer["reason"].startswith("unknown:"):
+                self._note_refusal(value, answer["reason"])
         elif channel == CHANNELS.json_channel(reply_channel(_REPLY)):
             self._note(value, answer.get("status", "committed"), answer.get("due"), is_cancellation="cancel" in answer)
         return payload.decode()
@@ -234,6 +280,18 @@ class DelaySimulation(Simulation):
                 self._fail(NOT_EARLY, f"{value.id} is due at {due}, after {value.due}, for {value.request()}")
             value.due = due
 
+    def _note_refusal(self, value, reason):
+        """Only a value with a delay is refused, because after its cancellation it looks like a rescheduling."""
+        if not (value.is_relative and reason.startswith("cancelled:")):
+            self._fail(NOT_LOST, f"{value.id} is refused: {reason}")
+        self._note(value, "cancelled", 0, is_cancellation=False)
+
+    def _check_key(self, value, key):
+        """The key of a value with a delay is known only once an answer has named its due time."""
+        due = value.due if value.is_relative else _unix(value.due_at)
+        if value.id in self._log.revisions and due and key != f"{due}-d{sha256(value.id.encode()).hexdigest()[:16]}":
+            self._fail(ONE_KEY, f"{value.id} has the key {key}, for {value.request()} and the due time {value.due}")
+
     def _earliest(self, value):
         """Return the earliest due time that satisfies the request."""
         slack = _SKEW_MILLISECONDS - 1000 * min(0, self._jump_seconds) if value.is_relative else 0
@@ -243,6 +301,9 @@ class DelaySimulation(Simulation):
         delayed = [command for command in commands if _PREFIX.encode() in command.values[0]]
         self._check_others(group, [command for command in commands if command not in delayed], operations)
         for command in delayed:
+            if b"rival" in command.values[0]:
+                self._fail(ID_IN_USE, f"{command} has become an entry")
+                continue
             value = self.values[json.loads(command.values[0])]
             if len(self._entries_of(value)) > 1:
                 self._fail(NOT_DOUBLED, f"{value.id} has the entries {self._entries_of(value)}")
@@ -278,6 +339,8 @@ class DelaySimulation(Simulation):
             self._fail(CERTAIN, f"{value.id} was cancelled, but has the entry {entries[0]}")
         if not value.is_cancelled and [(each.id, each.stream) for each in entries] != [(value.id, value.stream)]:
             self._fail(NOT_LOST, f"{value.id} has the entries {entries}")
+        for entry in entries:
+            self._check_key(value, to_decision(entry, mine=False).key)
         if entries and not self._may_be_hurried(value) and entries[0].time < max(value.due, self._earliest(value)):
             self._fail(NOT_EARLY, f"{value.id} is due at {value.due}, but has the entry {entries[0]}")
 

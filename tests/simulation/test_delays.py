@@ -13,6 +13,8 @@ ANSWERS = {
     *("propose waiting", "propose committed", "propose cancelled"),
     *("cancel cancelled", "cancel committed"),
     *("lookup waiting", "lookup committed"),
+    *("ordinary IdWaitingError", "ordinary IdCancelledError", "published refusal"),
+    *("delayed IdWaitingError", "delayed IdCancelledError"),
 }
 
 

@@ -115,7 +115,10 @@ FEATURES = {
     "clocks": Feature(
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)
     ),
-    "delays": Feature(run_delays, ("paxos.requests.delays", "paxos.requests.id_lookups", "paxos.machines.kv.delays")),
+    "delays": Feature(
+        run_delays,
+        ("paxos.requests.delays", "paxos.requests.id_lookups", "paxos.machines.kv.delays", "paxos.replica.appender"),
+    ),
     "erasures": Feature(run_erasures, ("paxos.", "actors.cycles.wipe_driver", "actors.storage.", "client.")),
     "handovers": Feature(
         run_handover, ("paxos.requests.anonymous_copies", "paxos.requests.marks", "paxos.election.leadership_transfer")
