@@ -7,7 +7,7 @@ import subprocess
 import sys
 from contextlib import ExitStack, closing
 from pathlib import Path
-from uuid import uuid4
+from uuid import UUID, uuid4
 
 import pytest
 
@@ -29,7 +29,7 @@ CONNECTIONS = {
 SCHEMA = """
 DROP TABLE IF EXISTS sales_order, sales_outbox;
 CREATE TABLE sales_order (id BIGSERIAL PRIMARY KEY, key TEXT UNIQUE, item TEXT NOT NULL);
-CREATE TABLE sales_outbox (id BIGSERIAL PRIMARY KEY, key UUID, stream TEXT, value JSONB);
+CREATE TABLE sales_outbox (id BIGSERIAL PRIMARY KEY, key UUID, stream TEXT, value JSONB, at TIMESTAMPTZ);
 """
 MODELS = """
 import uuid
@@ -45,6 +45,7 @@ class Outbox(models.Model):
     key = models.UUIDField(default=uuid.uuid4)
     stream = models.TextField()
     value = models.JSONField()
+    at = models.DateTimeField(null=True)
 """
 # The order of pie is rolled back.
 PLACE = """
@@ -58,6 +59,7 @@ for item in ["tea", "pie", *map(str, range(150))]:
         Outbox.objects.create(stream="orders", value={"item": item})
         if item == "pie":
             raise KeyError
+Outbox.objects.create(key="0" * 32, stream="orders", value={"item": "later"}, at="2100-01-01T00:00Z")
 """
 BURY = """
 @database()
@@ -211,6 +213,7 @@ def test_an_outbox_of_django_feeds_an_async_worker(site, nodes):
     eventually(lambda: not site.rows("SELECT id FROM sales_outbox"))
     assert worker.end(signal.SIGTERM) == 0
     assert [entry.value["item"] for entry in nodes.connect().stream("orders").read()] == items
+    assert nodes.connect().lookup(UUID(int=0)).status == "waiting"
 
 
 def insert(connection, values):

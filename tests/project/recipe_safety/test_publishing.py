@@ -11,6 +11,7 @@ import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing, suppress
+from datetime import UTC, datetime
 from functools import partial
 from http.client import HTTPConnection
 from types import SimpleNamespace
@@ -167,6 +168,21 @@ def test_a_rejected_row_stops_the_relay_after_the_earlier_rows_are_deleted(outbo
             page.relay(nodes.connect())
         assert [entry.value for entry in nodes.connect().log()] == [{"item": "tea"}]
     assert page.shop.execute("SELECT number FROM outbox ORDER BY number").fetchall() == [(2,), (3,)]
+
+
+def test_a_reminder_that_is_relayed_again_after_its_cancellation_neither_stops_the_relay_nor_returns(outbox):
+    page = outbox()
+    page.order("reminder", at=datetime(2100, 1, 1, tzinfo=UTC))
+    page.order("tea")
+    rows = page.shop.execute("SELECT id, value, at FROM outbox ORDER BY number").fetchall()
+    with LocalCluster("memory", members=["n1"]) as nodes:
+        client = nodes.connect(timeout=60)
+        client.propose_each([page.proposal_of(*row) for row in rows])  # A relay that dies before it deletes them.
+        assert client.cancel(rows[0][0])
+        page.order("pie")
+        page.relay(client)
+        assert [entry.value["item"] for entry in client.log()] == ["tea", "pie"]
+        assert client.lookup(rows[0][0]).status == "absent"
 
 
 class KilledError(Exception):
