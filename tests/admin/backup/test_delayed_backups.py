@@ -82,7 +82,7 @@ def test_a_restore_refuses_a_cluster_that_is_older_or_has_delayed_values(tmp_pat
 @pytest.mark.parametrize("release", [15, 16])
 def test_entries_and_waiting_values_keep_their_keys_through_a_restore(tmp_path, release):
     def keys_after(client, last_id):
-        eventually(lambda: client.lookup(last_id))
+        eventually(lambda: client.lookup(last_id).status == "committed")
         return {entry.id: entry.key for entry in client.log()}
 
     def restored_keys():
@@ -90,7 +90,7 @@ def test_entries_and_waiting_values_keep_their_keys_through_a_restore(tmp_path, 
             client = nodes.connect(timeout=60)
             restore(client, path)
             client.propose("lost", id="lost", at=start)  # This is planned again, long after its time.
-            eventually(lambda: client.lookup("waiting"))
+            eventually(lambda: client.lookup("waiting").status == "committed")
             return keys_after(client, "lost")
 
     start = datetime.now(UTC)
@@ -108,14 +108,15 @@ def test_entries_and_waiting_values_keep_their_keys_through_a_restore(tmp_path, 
         clock.shift(timedelta(hours=2))
         assert restored_keys() == first
     assert first.items() >= saved.items()
-    assert (first == original, len(set(first.values()))) == (release == 16, 3)
+    assert len(set(first.values())) == len(original) == 3
+    assert first == original if release == 16 else first != original
 
 
 def test_a_trimmed_entry_keeps_its_key_through_a_restore(tmp_path):
     with one_node() as nodes:
         client = nodes.connect(timeout=60)
         client.propose("tea", id="tea", delay=0)
-        eventually(lambda: client.lookup("tea"))
+        eventually(lambda: client.lookup("tea").status == "committed")
         key = next(client.log()).key
         client.trim(2)
         path = add_backup(client, "test", tmp_path, 9, incremental=False, timeout=60).path

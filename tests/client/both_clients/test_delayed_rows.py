@@ -54,7 +54,7 @@ def test_many_rows_take_few_requests(cluster, monkeypatch, kinds):
 def test_rows_with_one_time_keep_their_order_and_a_retry_finds_their_entries(cluster):
     rows = [row | {"delay": -1} for row in rows_of("o" * 30)]
     cluster.propose_each(rows)
-    eventually(lambda: cluster.lookup(rows[-1]["id"]))
+    eventually(lambda: cluster.lookup(rows[-1]["id"]).status == "committed")
     assert [entry.value for entry in islice(cluster.stream(rows[0]["stream"]).read(), 30)] == list(range(30))
     assert {result.status for result in cluster.propose_each(rows)} == {"committed"}
 

@@ -148,7 +148,7 @@ def test_a_cancelled_id_cannot_be_rescheduled(cluster, name, time):
 @pytest.mark.parametrize("delay", [-0.001, timedelta(days=-3650)])
 def test_a_negative_delay_means_now(cluster, name, delay):
     cluster.propose("tea", id=name, delay=delay)
-    eventually(lambda: cluster.lookup(name))
+    eventually(lambda: cluster.lookup(name).status == "committed")
 
 
 class Moment(datetime):
@@ -169,7 +169,7 @@ def test_a_subclass_of_datetime_is_a_time(cluster, name):
 
 def test_every_reader_gets_the_same_key_and_no_header(cluster, name):
     cluster.propose("tea", id=name, stream=name, at=datetime(2020, 1, 1, tzinfo=UTC))
-    eventually(lambda: cluster.lookup(name))
+    eventually(lambda: cluster.lookup(name).status == "committed")
     key = f"1577836800000-d{sha256(name.encode()).hexdigest()[:16]}"
     entry = next(cluster.stream(name).read())
     assert (entry.key, entry.to_dict()["key"], entry.headers) == (key, key, {})
