@@ -16,7 +16,10 @@ _REPEAT_SECONDS = 0.1
 def await_due_values(keys: ConsumerKeys, timeout: float) -> None:
     """Wait for the values that are due by the leader's clock, unless it appends none of them for `timeout` seconds."""
     thread = keys.thread
-    if thread.engine.connection.release < DELAY_MANY_RELEASE or (first := _first_waiting(keys, timeout)) is None:
+    if thread.engine.connection.release < DELAY_MANY_RELEASE:
+        return
+    first = _first_waiting(keys, timeout)
+    if first is None:
         return
     now = thread.run(check, thread.engine, (), timeout, _REPEAT_SECONDS).time
     deadline = monotonic() + timeout

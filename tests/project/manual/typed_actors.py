@@ -78,8 +78,8 @@ async def delays(proposer: Proposer, client: Client, tasks: redpaxos.asyncio.Cli
 
 
 async def each(client: Client, tasks: redpaxos.asyncio.Client) -> None:
-    assert_type(client.propose_each([{"value": 1, "id": "7", "stream": None, "headers": {"a": "b"}}]), list[Decision])
-    assert_type(await tasks.propose_each({"value": number} for number in range(3)), list[Decision])
+    entries: list[Decision] = client.propose_each([{"value": 1, "id": "7", "stream": None, "headers": {"a": "b"}}])
+    assert_type(await tasks.propose_each({"value": each.value, "delay": 5} for each in entries), list[Decision | Any])
     assert_type(redpaxos.NotDoneError().index, int)
     client.propose_each([{"id": "7"}])  # type: ignore[typeddict-item]
-    await tasks.propose_each([{"value": 1, "delay": 5}])  # type: ignore[typeddict-unknown-key]
+    await tasks.propose_each([{"value": 1, "countdown": 5}])  # type: ignore[typeddict-unknown-key]
