@@ -8,6 +8,8 @@ These commands, each after `python -m`, give the figures of docs/performance.md,
     benchmarks jobs
     benchmarks footprint
     benchmarks publishers
+    benchmarks brokers
+    benchmarks broker-faults
     benchmarks peers
     benchmarks events
     benchmarks failover

@@ -20,6 +20,7 @@ from benchmarks.jobs.publishers import compare_publishers
 from benchmarks.peers.comparison import compare_peers
 from benchmarks.report import print_run, write_json
 from benchmarks.systems.processes import ProcessError
+from benchmarks.task_queues import compare_faults, compare_speeds
 from benchmarks.transports import compare_transports
 
 _RESULTS = Path(__file__).parent / "results" / "bench.json"
@@ -92,6 +93,21 @@ def footprint(orders: int) -> None:
 def publishers(rounds: int, seconds: float) -> None:
     """Compare each way to publish from Python with JetStream's Python client."""
     _print(compare_publishers(rounds, seconds))
+
+
+@main.command()
+@_rounds_option(5)
+@_count_option("--tasks", 2000, "In a backlog.")
+def brokers(rounds: int, tasks: int) -> None:
+    """Compare the speed of Celery and Dramatiq on three nodes with their own Redis brokers."""
+    _print(compare_speeds(rounds, tasks))
+
+
+@main.command()
+@click.argument("faults", nargs=-1)
+def broker_faults(faults: tuple[str, ...]) -> None:
+    """Count the tasks that those brokers lose and repeat, under all faults or the named ones."""
+    _print(compare_faults(faults))
 
 
 @main.command()

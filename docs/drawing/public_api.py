@@ -47,6 +47,7 @@ API_PAGES = (
     Page("redpaxos.redis.client", "Drop-in Redis client", "Redis", shows_docstring=False),
     Page("redpaxos.once", "Run-once jobs"),
     Page("redpaxos.celery", "Celery"),
+    Page("redpaxos.dramatiq", "Dramatiq"),
     Page("redpaxos.apscheduler", "APScheduler"),
     Page("redpaxos.opentelemetry", "OpenTelemetry", shows_docstring=False),
     Page("redpaxos.machine", "State machines"),

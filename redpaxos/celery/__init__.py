@@ -1,5 +1,7 @@
-"""Highly available Celery beat, and tasks that run once.
+"""A durable transport for Celery, highly available beat, and tasks that run once.
 
+transport           sends tasks to the cluster
+intake              hands the cluster's tasks to a worker
 scheduler           sends the tasks of `beat_schedule`, each run at most once
 database_scheduler  the same for the tables of django-celery-beat
 once_task           a task that is executed once, however often it is delivered
@@ -18,5 +20,6 @@ the cluster that says when a task was last sent. A *one-off* row is sent once, a
 from redpaxos.celery.database_scheduler import DatabaseScheduler
 from redpaxos.celery.once_task import OnceTask
 from redpaxos.celery.scheduler import Scheduler
+lazy from redpaxos.celery.transport import Transport, move_to_redis
 
-__all__ = ["DatabaseScheduler", "OnceTask", "Scheduler"]
+__all__ = ["DatabaseScheduler", "OnceTask", "Scheduler", "Transport", "move_to_redis"]

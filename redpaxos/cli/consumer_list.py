@@ -8,9 +8,11 @@ from typing import Any
 from msgspec.structs import asdict
 
 from redpaxos.cli.output import print_json, print_line, time_text
+from redpaxos.client import Client
 from redpaxos.consumers import Consumer, ConsumerStatus, ParkedStream, WaitingStream, advice
 from redpaxos.consumers.status import kind_of
 from redpaxos.paxos.machines.kv.consumers import Kind
+from redpaxos.support.queue_names import queue_stream
 
 # The text lists at most this many parked streams of a consumer, and as many waiting ones. Only their entries are read.
 _LISTED_COUNT = 100
@@ -20,7 +22,27 @@ type _Origins = dict[int, dict[str, str]]
 """The `id` and the `time` of failed entries, by revision."""
 
 
-def print_consumer(consumer: Consumer, status: ConsumerStatus, timeout: float, *, as_json: bool) -> None:
+def print_consumers(client: Client, timeout: float, *, as_json: bool) -> None:
+    """Print all consumers."""
+    statuses = client.consumers(timeout=timeout)
+    has_queues = any(each.prefix == queue_stream(each.name) for each in statuses)
+    lengths = _queue_lengths(client, timeout) if has_queues else {}
+    for status in statuses:
+        _print_consumer(client.consumer(status.name), status, lengths.get(status.name), timeout, as_json=as_json)
+
+
+def _queue_lengths(client: Client, timeout: float) -> dict[str, int]:
+    """Return the lengths of the task queues, as the leader counts them."""
+    for report in client.reports(timeout=timeout):
+        if "revision" in report and report.get("leader") == report["node"]:
+            consumers = report.get("consumers", {})
+            return {name: each["queue_length"] for name, each in consumers.items() if "queue_length" in each}
+    return {}
+
+
+def _print_consumer(
+    consumer: Consumer, status: ConsumerStatus, queue_length: int | None, timeout: float, *, as_json: bool
+) -> None:
     """Print a consumer, with the ids and times of its first failed entries."""
     revisions = [each.revision for each in status.parked[:_LISTED_COUNT]]
     revisions += [each.revision for each in status.waiting[:_LISTED_COUNT]]
@@ -29,9 +51,9 @@ def print_consumer(consumer: Consumer, status: ConsumerStatus, timeout: float, *
         for entry in consumer._entries_at(revisions, timeout)  # noqa: SLF001
     }
     if as_json:
-        print_json(_record_of(status, origins))
+        print_json(_record_of(status, origins) | ({} if queue_length is None else {"queue_length": queue_length}))
         return
-    print_line(_headline(status))
+    print_line(_headline(status) + ("" if queue_length is None else f"  queue length {queue_length}"))
     for line in (*_problem_lines(status), *_stream_lines(status, origins)):
         print_line(f"  {line}")
 

@@ -11,5 +11,6 @@ rollback_driver  executes the effects of the rollback detector
 scrub_driver     runs the background check and the repair of the store
 wipe_driver      takes the store through the steps of a wipe
 index_driver     paces the building of the index of stream names
+queue_length     counts the tasks in a queue of Celery or Dramatiq, for a learner's report
 shrinker         decides when the store returns its free space to the file system
 """
