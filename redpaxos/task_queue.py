@@ -32,6 +32,8 @@ from redpaxos.support.queue_names import consumer_name, queue_stream
 
 STOP_SECONDS = 10.0
 """How long a stopping worker waits for its last commit."""
+# A commit's outcome must outlast its claim, or a worker could not tell whether to start a task that it has confirmed.
+_OUTCOME_SECONDS = 3600.0
 _DECLARE_SECONDS = 1.0  # A sender looks for the consumer this often, because an operator may have deleted it.
 _declared_at: WeakKeyDictionary[Client, dict[str, float]] = WeakKeyDictionary()
 
@@ -82,8 +84,7 @@ class TaskQueue:
     def join(self, ttl: float, wake: Callable[[], object]) -> Puller:
         """Start a worker, whose messages move to the others if it is silent for `ttl` seconds."""
         keys = self.client.consumer(self.name, ttl=ttl)._keys  # noqa: SLF001
-        # If a commit could time out, a task might count as acknowledged although its worker has not started it.
-        keys.commit_seconds = math.inf
+        keys.commit_store = self.client._store(_OUTCOME_SECONDS)  # noqa: SLF001
         options = checked_options(
             prefix=self.stream, unordered=True, concurrency=RUNNING_COUNT, follow=True, can_interrupt=False
         )

@@ -39,7 +39,7 @@ packages etcd etcd-server golang-go golang-etcd-server-dev
 packages PostgreSQL postgresql
 module PostgreSQL psycopg_binary 'psycopg[binary]>=3.1'
 module JetStream nats 'nats-py>=2.17'
-module Dramatiq dramatiq 'dramatiq>=1.17'
+module Dramatiq dramatiq 'dramatiq>=2.2,<2.3'
 module Redlock pottery 'pottery>=3'
 
 # Debian's nats-server cannot sync each write. This one has its own folder, so that the tests keep using Debian's.

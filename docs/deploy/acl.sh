@@ -9,6 +9,8 @@
 # then gets a new password, and keeps the old one for as long as that file exists.
 #
 # app:NAME         In place of a NODE, add the user NAME with the rights of `app`, as a login for one application.
+# celery:NAME      In place of a NODE, add the user NAME for Celery's broker_url and result_backend. It may use all keys
+#                  and read all channels, but publishes only on those of Celery.
 # --prefix PREFIX  Begin each user's name with PREFIX, and omit `admin` and `default`. Append this output to the ACL file
 #                  of a server that has other users, such as those of another cluster. It needs one of the next two.
 # --own-channels   Deny PSUBSCRIBE, so that users can subscribe only to this cluster's channels. The ACL then cannot tell
@@ -53,9 +55,15 @@ cluster=$1
 check_name "$cluster"
 shift
 for name; do
-    check_name "${name#app:}"
+    case $name in
+        celery:*)
+            [ "$channels" != --own-channels ] || fail "Celery needs PSUBSCRIBE, so $name cannot have --own-channels"
+            check_name "${name#celery:}"
+            ;;
+        *) check_name "${name#app:}" ;;
+    esac
 done
-repeated=$(printf '%s\n' default admin app door "$@" | sed 's/^app://' | sort | uniq -d)
+repeated=$(printf '%s\n' default admin app door "$@" | sed 's/^app://; s/^celery://' | sort | uniq -d)
 [ -z "$repeated" ] || fail "each node needs its own user, and this name is taken: $repeated"
 
 # Add the password of the user $1 in the file $2 to $hashes.
@@ -111,6 +119,7 @@ fi
 for node; do
     case $node in
         app:*) participant "${node#app:}" "" "" ;;
+        celery:*) user "${node#celery:}" "+@all -@dangerous allkeys resetchannels &/* &celery-task-meta-* (+psubscribe allchannels)" ;;
         *) participant "$node" "$node" "$answers" ;;
     esac
 done

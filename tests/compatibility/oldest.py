@@ -14,6 +14,8 @@ from importlib import metadata
 from pathlib import Path
 
 PYPROJECT = Path(__file__).resolve().parents[2] / "pyproject.toml"
+# `celery-broker` would raise the other extras' versions. It allows one series, on which the ordinary tests run.
+_UNPINNED = ("dev", "test", "celery-broker")
 
 
 def pin(requirement: str) -> str:
@@ -27,7 +29,7 @@ def pin(requirement: str) -> str:
 def pins() -> list[str]:
     """Return the pins of all dependencies except the development tools."""
     project = tomllib.loads(PYPROJECT.read_text())["project"]
-    extras = [listed for extra, listed in project["optional-dependencies"].items() if extra not in ("dev", "test")]
+    extras = [listed for extra, listed in project["optional-dependencies"].items() if extra not in _UNPINNED]
     return sorted({pin(requirement) for listed in (project["dependencies"], *extras) for requirement in listed})
 
 
