@@ -122,7 +122,8 @@ class Intake(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def settle(self, delivery: _Delivery, error: Exception | None) -> None:
         """Report an outcome from any thread. A cold shutdown runs in a signal handler, which must take no lock."""
-        self._held.pop(delivery, None)
+        if self._held.pop(delivery, None) is not None:  # Celery has discarded it, as it does an expired task.
+            self._wake()
         if self._open.pop(delivery, False) and delivery.receipt is None:
             report = partial(delivery.puller.end, delivery.call, error)
             if _is_set(state.should_terminate):

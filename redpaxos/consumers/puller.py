@@ -1,8 +1,10 @@
 """A worker without a handler, for a library that pulls its tasks and acknowledges them later."""
 
 from collections.abc import Callable
+from time import monotonic
 
 from redpaxos.consumers.backlog import Call
+from redpaxos.consumers.load import LOOK_SECONDS
 from redpaxos.consumers.worker import Worker
 from redpaxos.rpc.futures import Reply, wait_for
 
@@ -36,8 +38,13 @@ class Puller:
         return call
 
     def end(self, call: Call, error: Exception | None = None) -> None:
-        """Report an outcome, as if a handler had returned or raised it. A commit follows within a second."""
-        self._dispatcher.end(call, error)
+        """Report an outcome, as if a handler had returned or raised it. Unless the call was quick, a commit begins."""
+        dispatcher = self._dispatcher
+        dispatcher.end(call, error)
+        if monotonic() >= call.started_at + LOOK_SECONDS:
+            with dispatcher.lock:
+                dispatcher.needs_commit = True
+                dispatcher.notify()
 
     def confirm(self, call: Call) -> Reply[bool]:
         """Report a success in advance. The reply is True once no worker can get the entry again.

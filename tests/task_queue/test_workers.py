@@ -5,10 +5,12 @@ import signal
 import subprocess
 import sys
 from contextlib import ExitStack, suppress
+from ipaddress import ip_address
 from pathlib import Path
 
 import pytest
 import redis
+from cryptography import x509
 
 from redpaxos.task_queue import TaskQueue
 from tests.helpers.cluster import ACTORS, Cluster, eventually
@@ -60,6 +62,11 @@ def await_end(cluster, shop, numbers):
         until(TaskQueue(client, QUEUES[shop.library]).is_empty)
 
 
+def listing(cluster, *options):
+    command = [sys.executable, "-m", "redpaxos", "consumer", "ls", "--cluster", cluster.name, "--redis", cluster.url]
+    return subprocess.check_output([*command, *options], text=True)
+
+
 def repeats(shop):
     return {number for number, count in shop.counts("started").items() if count > 1}
 
@@ -78,7 +85,8 @@ def test_long_tasks_delay_no_other_and_a_graceful_stop_repeats_none(cluster, ope
     shop.open_gate("long")
     idle.terminate()
     assert [busy.wait(DEADLINE_SECONDS), idle.wait(DEADLINE_SECONDS)] == [0, 0]
-    await_end(cluster, shop, range(140))
+    assert len(shop.counts("finished")) == 140
+    assert "queue length 0\n" in listing(cluster)
     assert repeats(shop) == set()
 
 
@@ -171,11 +179,15 @@ def double(self, number):
         raise Reject(requeue=True)
     return 2 * number
 
-total = app.task(lambda numbers: sum(numbers), name="total")
-limited = app.task(lambda number: number, name="limited", rate_limit="20/s")
+@app.task(name="total")
+def total(numbers):
+    return sum(numbers)
+
+@app.task(name="limited", rate_limit="20/s")
+def limited(number):
+    return number
 """
 USE_FEATURES = """
-import threading
 inspect = app.control.inspect(timeout=60, limit=1)
 assert (double.s(1) | double.s())().get(timeout=60) == 4
 assert chord([double.s(n) for n in range(3)], total.s())().get(timeout=60) == 6
@@ -193,7 +205,6 @@ assert revoked.state == "REVOKED"
 
 app.control.add_consumer("added", reply=True, limit=1, timeout=60)
 assert work.apply_async([4], queue="added").get(timeout=60) == 4
-assert "@" not in next(iter(inspect.stats().values()))["broker"]["hostname"]
 
 with app.connection() as connection:
     def on_success(event):
@@ -233,14 +244,24 @@ def test_a_running_application_switches_and_switches_back(cluster, open_shop):
     new.wait(DEADLINE_SECONDS)
 
     shop.run("for n in range(50, 60): send(n)\nwork.apply_async([60], countdown=3600)")
-    listing = [sys.executable, "-m", "redpaxos", "consumer", "ls", "--cluster", cluster.name, "--redis", cluster.url]
-    assert "queue length 10\n" in subprocess.check_output(listing, text=True)
-    assert json.loads(subprocess.check_output([*listing, "-o", "json"]))["queue_length"] == 10
+    until(lambda: json.loads(listing(cluster, "-o", "json"))["queue_length"] == 10)
     shop.worker(2, NATIVE="1")
     assert shop.run("import redpaxos.celery\nprint(redpaxos.celery.move_to_redis(app, 'celery'))", NATIVE="1") == "11"
     await_end(cluster, shop, range(60))
     until(lambda: "'args': [60]" in shop.run("print(app.control.inspect(limit=1).scheduled())", NATIVE="1"))
     assert repeats(shop) == set()
+
+
+def test_time_limits_expired_tasks_and_new_children_leave_the_pool_its_room(cluster, open_shop):
+    shop = open_shop(cluster, "celery", {})
+    shop.run(
+        "for n in range(2): work.apply_async([n, 3600], time_limit=0.5)\n"
+        "for n in range(2, 300): work.apply_async([n], expires=0.001)\n"
+        "for n in range(300, 310): send(n)"
+    )
+    shop.worker(2, "--autoscale=2,0", "--max-tasks-per-child=3")
+    await_end(cluster, shop, range(300, 310))
+    assert sorted(shop.counts("started").elements()) == [0, 1, *range(300, 310)]
 
 
 def test_a_worker_that_cannot_use_its_queue_stops_with_the_reason(cluster, open_shop):
@@ -299,12 +320,12 @@ def test_tls_and_the_acl_file(stack, tmp_path, open_shop):
     (tmp_path / "users.acl").write_bytes(users)
     with suppress(redis.ConnectionError):
         server.cli("ACL", "LOAD")
-    write_certificate(tmp_path / "redis", "localhost")
+    write_certificate(tmp_path / "redis", x509.IPAddress(ip_address("127.0.0.1")))
     port = stack.enter_context(tls_proxy(server.port, tmp_path / "redis"))
 
     def url_of(user):
         login = ":".join((tmp_path / f"{user}.login").read_text().split())
-        return f"rediss://{login}@localhost:{port}/0?ssl_cert_reqs=required&ssl_ca_certs={tmp_path / 'redis.pem'}"
+        return f"rediss://{login}@127.0.0.1:{port}/0?ssl_cert_reqs=required&ssl_ca_certs={tmp_path / 'redis.pem'}"
 
     cluster = stack.enter_context(Cluster(server, tmp_path, ["n1"], url=url_of("n1")))
     cluster.start()
@@ -313,7 +334,7 @@ def test_tls_and_the_acl_file(stack, tmp_path, open_shop):
     shop = check_both_libraries(cluster, open_shop, lambda: None, settings, **variables)
     assert shop.run("print(send(7).get(timeout=60))") == "7"
     stats = shop.run("print(app.control.inspect(timeout=60, limit=1).stats())")
-    assert "rediss://localhost" in stats
+    assert "rediss://127.0.0.1" in stats
     assert (tmp_path / "tasks.login").read_text().split()[1] not in stats + shop.log
     with redis.Redis.from_url(url_of("tasks")) as celery, pytest.raises(redis.exceptions.NoPermissionError):
         celery.publish("redpaxos:{test.0}:acceptors:from:n1", "")

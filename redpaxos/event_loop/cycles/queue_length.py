@@ -1,19 +1,27 @@
-"""Count the tasks in a queue of Celery or Dramatiq, from its consumer's record and the index of its stream."""
+"""Count the tasks in a queue of Celery or Dramatiq, from its consumer's keys and the index of its stream."""
 
 from bisect import bisect_left
+from contextlib import suppress
 from functools import partial
+from itertools import islice
 
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record
+import msgspec
+
+from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Straggler
+from redpaxos.paxos.machines.kv.messages import DECODING_ERRORS
+from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.paxos.machines.kv.stored_consumers import StoredConsumer
 from redpaxos.storage.base import Storage
 
 _SAMPLE_COUNT = 500
 
 
-def queue_length(record: Record, storage: Storage) -> int:
+def queue_length(consumer: StoredConsumer, store: KeyValue, storage: Storage) -> int:
     """Return how many tasks are due, and neither acknowledged nor parked.
 
     If the workers' positions are far apart, the tasks between them are estimated from a sample.
     """
+    record = consumer.record
     revision_of = partial(storage.revision_of_version, record.prefix)
     versions = range(1, storage.last_version(record.prefix) + 1)
     positions = [shard.position for shard in record.shards]
@@ -22,7 +30,15 @@ def queue_length(record: Record, storage: Storage) -> int:
     step = (end - first) // _SAMPLE_COUNT | 1  # An odd step meets all shards.
     sample = map(revision_of, versions[first:end:step])
     count = len(versions) - end + step * sum(each >= positions[each % SHARD_COUNT] for each in sample)
-    for shard in record.shards:
-        for each in shard.stragglers.values():  # The task counts unless it is handled, and may be counted already.
-            count += (each.position <= each.last) - (each.last >= shard.position)
-    return max(0, count + sum(each.count - each.parked_count for each in record.summaries))
+
+    stragglers = [each for shard in record.shards for each in shard.stragglers.values()]
+    if sum(each.count for each in record.summaries) > _SAMPLE_COUNT:
+        count += sum(each.count - each.parked_count for each in record.summaries)
+    else:  # A summary also counts the keys of handled tasks, which only the next worker deletes.
+        root = STREAM_KEYS + consumer.name
+        for key in islice(store.keys_between(root + "/", root + "0"), _SAMPLE_COUNT):
+            with suppress(*DECODING_ERRORS):  # Any client can write such a key.
+                stragglers.append(msgspec.msgpack.decode(store.value_of(key), type=Straggler))
+    for revision, each in {each.last: each for each in stragglers}.items():  # The sample may have counted it.
+        count += (each.position <= revision and not each.error) - (revision >= positions[revision % SHARD_COUNT])
+    return max(0, count)
