@@ -89,6 +89,7 @@ class Intake(bootsteps.StartStopStep):  # type: ignore[misc]
             if hasattr(getattr(consumer.pool, "Pool", None), "flush") and consumer.hub is not None:
                 consumer.on_close = partial(self._close_prefork, consumer.on_close)
                 consumer.blueprint.on_close = consumer.on_close
+                consumer.pool.stop = partial(self._close_prefork, consumer.pool.stop)
 
     def start(self, consumer: Any) -> None:
         self._timer = consumer.timer.call_repeatedly(_LOOK_SECONDS, self._wake)
@@ -252,7 +253,9 @@ class Intake(bootsteps.StartStopStep):  # type: ignore[misc]
             return apply_async(*arguments, **options)
         delivery.request = request
         delivery.job = apply_async(*arguments, **options)
-        if hasattr(delivery.job, "f"):  # A pool of threads that stops cancels the futures that have not begun.
+        if delivery.job is None:  # The pool is closed, or has run the task already.
+            delivery.request = None
+        elif hasattr(delivery.job, "f"):  # A pool of threads that stops cancels the futures that have not begun.
             delivery.job.f.add_done_callback(lambda future: self._give_back(delivery) if future.cancelled() else None)
         return delivery.job
 
@@ -262,17 +265,22 @@ class Intake(bootsteps.StartStopStep):  # type: ignore[misc]
         finally:
             self._wake()
 
-    def _close_prefork(self, on_close: Callable[[], object]) -> None:
-        """Celery forgets each job that no child has accepted yet. But one that is written to a child will run."""
+    def _close_prefork(self, close: Callable[[], object]) -> None:
+        """Celery forgets each job that no child has accepted yet, or in a cold shutdown waits for it forever.
+
+        One that is written to a child will run, so its outcome must arrive. stop() gives the others back.
+        """
         pool = self._consumer.pool._pool  # noqa: SLF001
-        jobs = {each: each.job for each in self._open if pool and each.job and not each.job.ready()}
-        unwritten = {each for each, job in jobs.items() if job in pool.outbound_buffer}
-        on_close()
-        for delivery, job in jobs.items():
-            if delivery in unwritten:
-                self._give_back(delivery)
-            elif not job.ready():
-                pool._cache[job._job] = job  # noqa: SLF001
+        deliveries = [each for each in self._open if pool and each.job and not each.job.ready()]
+        for each in deliveries:
+            if each.job in pool.outbound_buffer:
+                pool.outbound_buffer.remove(each.job)
+                each.job.discard()
+                each.request = None
+        close()
+        for each in deliveries:
+            if each.request is not None and not each.job.ready():
+                pool._cache[each.job._job] = each.job  # noqa: SLF001
 
     def _give_back(self, delivery: _Delivery) -> None:
         """Let another worker have a task that has not begun. If it is acknowledged, that takes a new entry."""

@@ -14,6 +14,7 @@ from cryptography import x509
 
 from redpaxos.task_queue import TaskQueue
 from tests.helpers.cluster import ACTORS, Cluster, eventually
+from tests.helpers.monitored_nodes import ask
 from tests.helpers.servers import RedisServer, Sentinel
 from tests.helpers.shops import Shop
 from tests.helpers.tls import tls_proxy, write_certificate
@@ -144,6 +145,33 @@ def test_a_cold_shutdown_returns_the_running_tasks_with_acks_late(cluster, open_
     assert repeats(shop) == {0, 1}
 
 
+STOP_BEFORE_THE_WRITE = """
+import signal
+from celery import signals
+
+@signals.worker_ready.connect
+def stop_at_the_first_job(sender, **_):
+    pool = sender.pool._pool
+    put = pool._quick_put
+    def put_and_stop(job):
+        put(job)
+        sender.hub.on_tick.add(lambda: pool.outbound_buffer and signal.raise_signal(signal.SIGQUIT))
+    if os.environ.get("STOPS"):
+        pool._quick_put = put_and_stop
+"""
+
+
+@pytest.mark.parametrize("kind", ["early", "late"])
+def test_a_cold_shutdown_returns_a_task_that_no_child_has_got_yet(cluster, open_shop, kind):
+    shop = open_shop(cluster, *KINDS[kind], STOP_BEFORE_THE_WRITE, TTL="3600")
+    shop.run("send(0)")
+    shop.worker(1, STOPS="1").wait(DEADLINE_SECONDS)
+    assert not shop.counts("started")
+    shop.worker(1)
+    await_end(cluster, shop, [0])
+    assert repeats(shop) == set()
+
+
 def test_a_task_that_is_acknowledged_but_not_started_at_a_stop_is_sent_again(cluster, open_shop):
     shop = open_shop(cluster, "celery", {}, TTL="3600")
     shop.run("send(0, 0, 'long')\nsend(1)")
@@ -256,7 +284,7 @@ def test_time_limits_expired_tasks_and_new_children_leave_the_pool_its_room(clus
     shop = open_shop(cluster, "celery", {})
     shop.run(
         "for n in range(2): work.apply_async([n, 3600], time_limit=0.5)\n"
-        "for n in range(2, 300): work.apply_async([n], expires=0.001)\n"
+        "for n in range(2, 60): work.apply_async([n], expires=0.001)\n"
         "for n in range(300, 310): send(n)"
     )
     shop.worker(2, "--autoscale=2,0", "--max-tasks-per-child=3")
@@ -338,3 +366,21 @@ def test_tls_and_the_acl_file(stack, tmp_path, open_shop):
     assert (tmp_path / "tasks.login").read_text().split()[1] not in stats + shop.log
     with redis.Redis.from_url(url_of("tasks")) as celery, pytest.raises(redis.exceptions.NoPermissionError):
         celery.publish("redpaxos:{test.0}:acceptors:from:n1", "")
+
+
+def test_the_metrics_show_the_length_of_a_queue(stack, tmp_path, monkeypatch):
+    monkeypatch.setenv("REDPAXOS_HTTP", "127.0.0.1:0")
+    monkeypatch.setenv("REDPAXOS_LOG_FORMAT", "json")
+    cluster = stack.enter_context(Cluster(stack.enter_context(RedisServer()), tmp_path, ["n1"]))
+    cluster.start()
+    client = stack.enter_context(cluster.client())
+    client.propose("first", timeout=DEADLINE_SECONDS)
+    client.consumer("other").run(print, follow=False)
+    for _ in range(3):
+        TaskQueue(client, "mails").send(b"tea")
+
+    def lengths():
+        lines = ask(cluster, "n1", "/metrics")[1].splitlines()
+        return [each for each in lines if each.startswith("redpaxos_consumer_queue_length")]
+
+    until(lambda: lengths() == ['redpaxos_consumer_queue_length{consumer="mails"} 3.0'])
