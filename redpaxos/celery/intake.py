@@ -68,7 +68,7 @@ class Intake(bootsteps.StartStopStep):  # type: ignore[misc]
 
     def __init__(self, consumer: Any, **options: Any) -> None:
         super().__init__(consumer, **options)
-        self.enabled = hasattr(consumer.conninfo.transport.Channel, "task_queue")
+        self.enabled = hasattr(getattr(consumer.conninfo.transport, "Channel", None), "task_queue")
         self._consumer = consumer
         self._options = consumer.conninfo.transport_options
         self._lock = threading.Lock()  # For a turn. With gevent, each runs in a greenlet of its own.

@@ -2,6 +2,7 @@
 
 import math
 import uuid
+from contextlib import suppress
 from contextvars import ContextVar
 from functools import cache, cached_property, partial
 from importlib.metadata import version
@@ -13,6 +14,7 @@ from celery._state import get_current_worker_task
 from celery.utils.nodenames import WORKER_DIRECT_QUEUE_FORMAT
 from celery.utils.time import maybe_iso8601, maybe_make_aware
 from kombu.connection import Connection
+from kombu.exceptions import KombuError
 from kombu.transport import memory, redis, virtual
 from kombu.utils.imports import symbol_by_name
 from kombu.utils.json import dumps, loads
@@ -57,7 +59,8 @@ class TaskChannel(virtual.Channel):
         _unfinished.set((None, ""))
 
     def _put(self, queue: str, message: dict[str, Any], sending_id: str = "", **options: Any) -> None:
-        if not sending_id or not self._is_task(message) or (tasks := self.task_queue(queue)) is None:
+        tasks = self.task_queue(queue) if sending_id and self._is_task(message) else None
+        if tasks is None:
             super()._put(queue, message, **options)
             return
         if priority := message["properties"].get("priority"):
@@ -76,7 +79,10 @@ class TaskChannel(virtual.Channel):
     def _is_task(self, message: dict[str, Any]) -> bool:
         if "task" in message["headers"]:
             return True
-        body = self.Message(message, channel=self).decode() if "reply_to" in message["properties"] else None
+        body = None
+        if "reply_to" in message["properties"]:
+            with suppress(KombuError):  # A program may send messages of its own.
+                body = self.Message(message, channel=self).decode()
         if isinstance(body, dict) and {"task", "id", "args"} <= body.keys():
             raise RejectedError(f"{_NAME} cannot send with task_protocol = 1: remove that setting")
         return False

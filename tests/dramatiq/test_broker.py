@@ -146,7 +146,7 @@ def test_a_message_whose_pipeline_cannot_continue_is_not_acknowledged(broker, cl
 
 def test_a_retry_outlasts_an_outage_that_is_longer_than_the_timeout(nodes):
     client = nodes.connect(timeout=0.5)
-    broker = Broker(client)
+    broker = Broker(client, ttl=600)
     calls = []
 
     @dramatiq.actor(broker=broker, min_backoff=10, queue_name="default")

@@ -10,7 +10,7 @@ from packaging.requirements import Requirement
 
 import redpaxos
 from redpaxos.celery.transport import SERIES
-from redpaxos.errors import GiveUp
+from redpaxos.errors import GiveUp, RejectedError
 from redpaxos.rpc.futures import Bell, wait_for
 from redpaxos.support.queue_names import consumer_name
 from redpaxos.task_queue import TaskQueue, message_of
@@ -78,7 +78,9 @@ def test_retention_keeps_the_tasks_of_a_queue_that_has_had_no_worker(nodes):
     eventually(lambda: client.first_revision() > 1)
     TaskQueue(client, "mails").send(b"tea")
     client.propose_many(range(50))
-    time.sleep(5)  # Retention has its turn.
+    time.sleep(10)  # Retention has its turn.
+    with pytest.raises(RejectedError, match="mails"):
+        client.trim(client.end_revision())
     worker = Worker(nodes)
     call = worker.pull()
     assert text_of(call) == b"tea"

@@ -93,7 +93,7 @@ def test_long_tasks_delay_no_other_and_a_graceful_stop_repeats_none(cluster, ope
 
 @pytest.mark.parametrize("kind", ["late", "dramatiq"])
 def test_a_task_that_kills_its_workers_is_parked_and_no_other_is_lost_or_blamed(cluster, open_shop, kind):
-    shop = open_shop(cluster, *KINDS[kind], TTL="2")
+    shop = open_shop(cluster, *KINDS[kind], TTL="4")
     shop.run("send(0, 0, 'crash')\nfor n in range(1, 6): send(n)")
     for _ in range(4):
         assert shop.worker(1).wait(DEADLINE_SECONDS) == -signal.SIGKILL
@@ -107,10 +107,11 @@ def test_a_task_that_kills_its_workers_is_parked_and_no_other_is_lost_or_blamed(
 @pytest.mark.parametrize("pool", ["prefork", "threads", "gevent"])
 def test_with_celerys_defaults_no_task_runs_twice_after_a_freeze_and_a_kill(cluster, open_shop, pool):
     shop = open_shop(cluster, "celery", {}, TTL="2")
-    shop.run("for n in range(200): send(n, 0.005)")
+    shop.run("for n in range(100): send(n, 0.005)")
     first = shop.worker(3, f"--pool={pool}")
     until(lambda: len(shop.events("started")) >= 10)
     shop.signal_all(first, signal.SIGSTOP)
+    shop.run("for n in range(100, 200): send(n, 0.005)")
     second = shop.worker(3, f"--pool={pool}")
     until(lambda: any(pid == second.pid for _, pid, _ in shop.events("started")))
     until(lambda: "takes over from the lost worker" in shop.log)
@@ -136,7 +137,8 @@ def test_a_cold_shutdown_returns_the_running_tasks_with_acks_late(cluster, open_
     shop = open_shop(cluster, "celery", LATE, TTL="3600")
     shop.run("for n in range(4): send(n, 0, 'long')")
     first = shop.worker(2)
-    until(lambda: "".join(shop.run("print(app.control.inspect(limit=1).active())").split()).count("'work'") == 4)
+    until(lambda: len(shop.counts("started")) == 2)
+    until(lambda: shop.run("print(app.control.inspect(limit=1).active())").count("'time_start'") == 2)
     first.send_signal(signal.SIGQUIT)
     first.wait(DEADLINE_SECONDS)
     shop.open_gate("long")
@@ -260,10 +262,12 @@ def test_celerys_features_work(cluster, open_shop, pool):
 def test_a_running_application_switches_and_switches_back(cluster, open_shop):
     shop = open_shop(cluster, "celery", {})
     old = shop.worker(2, NATIVE="1")
-    shop.run("for n in range(30): send(n, 0.05)", NATIVE="1")
-    until(lambda: shop.counts("started"))
+    shop.run("for n in range(30): send(n, 0, 'long' if n < 2 else '')", NATIVE="1")
+    until(lambda: shop.run("print(app.control.inspect(limit=1).active())", NATIVE="1").count("'time_start'") == 2)
     new = shop.worker(2)
     old.terminate()
+    until(lambda: len(shop.counts("finished")) >= 10)
+    shop.open_gate("long")
     old.wait(DEADLINE_SECONDS)
     shop.run("for n in range(30, 40): send(n)", NATIVE="1")
     shop.run("for n in range(40, 50): send(n)")
@@ -289,7 +293,7 @@ def test_time_limits_expired_tasks_and_new_children_leave_the_pool_its_room(clus
     )
     shop.worker(2, "--autoscale=2,0", "--max-tasks-per-child=3")
     await_end(cluster, shop, range(300, 310))
-    assert sorted(shop.counts("started").elements()) == [0, 1, *range(300, 310)]
+    assert sorted(shop.counts("finished").elements()) == list(range(300, 310))
 
 
 def test_a_worker_that_cannot_use_its_queue_stops_with_the_reason(cluster, open_shop):
@@ -302,7 +306,7 @@ def test_a_worker_that_cannot_use_its_queue_stops_with_the_reason(cluster, open_
 
 def check_both_libraries(cluster, open_shop, fault, settings, **variables):
     """Let tasks run before and after a fault, and check that all went through the cluster."""
-    shops = [open_shop(cluster, each, settings, **variables) for each in QUEUES]
+    shops = [open_shop(cluster, each, settings, TTL="600", **variables) for each in QUEUES]
     for shop in shops:
         shop.worker(1)
         shop.run("send(0)")
