@@ -132,6 +132,8 @@ def test_a_confirmed_task_is_committed(nodes):
     assert receipt.take()
     nodes.cut_off(worker.client)
     assert queue.is_empty()
+    nodes.reconnect(worker.client)
+    worker.leave()
 
 
 @pytest.mark.slow
@@ -194,7 +196,7 @@ def test_a_reserved_task_is_confirmed_and_an_excused_one_leaves_no_evidence(node
     queue.send(b"tea")
     queue.send(b"pie")
     lost = Worker(nodes, ttl=2)
-    lost.pull()
+    orphan = lost.pull()
     nodes.cut_off(lost.client)
     worker = Worker(nodes)
     blamed, excused = worker.pull(), worker.pull()
@@ -212,5 +214,7 @@ def test_a_reserved_task_is_confirmed_and_an_excused_one_leaves_no_evidence(node
     assert all(wait_for(each, DEADLINE_SECONDS) and each.take() for each in receipts)
     eventually(queue.is_empty)
     assert other.puller.pull() is None
-    worker.leave()
-    other.leave()
+    nodes.reconnect(lost.client)
+    lost.puller.release(orphan)
+    for each in (lost, worker, other):
+        each.leave()
