@@ -12,6 +12,7 @@ from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from datetime import UTC, datetime
+from operator import attrgetter
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
 
@@ -22,7 +23,15 @@ from dramatiq.middleware import SkipMessage
 
 from redpaxos.client.shared import Cluster, checked_cluster, client_of
 from redpaxos.consumers.backlog import Call
-from redpaxos.errors import GiveUp, NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
+from redpaxos.errors import (
+    GiveUp,
+    IdUsedError,
+    IdWaitingError,
+    NotDoneError,
+    OutcomeUnknownError,
+    RedpaxosError,
+    RejectedError,
+)
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, Bell
 from redpaxos.task_queue import STOP_SECONDS, TaskQueue, message_of
 
@@ -33,21 +42,33 @@ _finishing: ContextVar[_Delivery | None] = ContextVar("redpaxos.dramatiq.finishi
 
 
 @contextmanager
-def _writing() -> Iterator[float]:
+def _writing(*, is_result: bool = False) -> Iterator[float]:
     """Yield the timeout for a write, and convert its errors.
 
     After an actor, middleware sends the retry or the rest of a pipeline, and stores the result. Dramatiq would only log
     a failure there, and acknowledge the message. So such a write outlasts outages, and its error fails the message.
+    A result that is rejected is only logged, because each repeat would also send the rest of the pipeline again.
     """
     delivery = _finishing.get()
     try:
         yield CLIENT_TIMEOUT if delivery is None else math.inf
     except Exception as error:
-        if delivery is not None:
+        if delivery is not None and not (is_result and isinstance(error, RejectedError)):
             delivery.write_error = error
         if isinstance(error, NotDoneError | OutcomeUnknownError):
             raise dramatiq.BrokerConnectionError(error) from error
         raise
+
+
+def _first_of(message: dramatiq.Message[Any], queue: TaskQueue, own_id: str) -> dramatiq.Message[Any] | None:
+    """Return the message that was first sent with this id, or None if that was another call."""
+    try:
+        stored = queue.sent_with(own_id)
+        first = message if stored is None else dramatiq.Message.decode(stored)
+    except ValueError, TypeError, dramatiq.DecodeError:  # The id belongs to an entry that is no message.
+        return None
+    call_of = attrgetter("queue_name", "actor_name", "args", "kwargs")
+    return first if call_of(first) in (call_of(message), call_of(dramatiq.Message.decode(message.encode()))) else None
 
 
 class Broker(dramatiq.Broker):
@@ -88,14 +109,15 @@ class Broker(dramatiq.Broker):
             self.emit_after("declare_queue", queue_name)
 
     def enqueue(self, message: dramatiq.Message[Any], *, delay: int | None = None) -> dramatiq.Message[Any]:
-        """Store a message on a majority of the disks. Of those with the same option `id`, only the first is sent.
+        """Store a message on a majority of the disks. A retry with the same option `id` returns the first message.
 
-        Raises RejectedError if it is too large, or if its id is cancelled. After BrokerConnectionError, the message may
-        still arrive.
+        Raises RejectedError if it is too large, or if its id is cancelled or belongs to another call. After
+        BrokerConnectionError, the message may still arrive.
         """
         message = message.copy(queue_name=q_name(message.queue_name))
         message.options.pop("eta", None)  # Another broker's message may have it, and a worker would hold that.
-        own_id = message.options.pop("id", None)  # A retry is another proposal.
+        given_id = message.options.pop("id", None)  # A retry is another proposal.
+        own_id = f"{self._namespace}/{given_id}" if given_id else ""
         self.emit_before("enqueue", message, delay)
         timing: dict[str, Any] = {"delay": delay / 1000} if delay and delay > 0 else {}
         with _writing() as timeout:
@@ -103,15 +125,16 @@ class Broker(dramatiq.Broker):
             try:
                 if queue.send(message.encode(), id=own_id, timeout=timeout, **timing) == "cancelled":
                     raise RejectedError(f"the id {own_id!r} is cancelled: send the message with another")
-            except RejectedError:  # The first message with this id has another message_id, and so another value.
-                if not own_id or queue.client.lookup(own_id).status not in ("committed", "waiting"):
+            except IdUsedError, IdWaitingError:  # Even a retry has another message_id, and so another value.
+                if (first := _first_of(message, queue, own_id)) is None:
                     raise
+                message = first
         self.emit_after("enqueue", message, delay)
         return message
 
     def cancel(self, id: str) -> bool:
         """Cancel the delayed message that was sent with the option `id`. Return True if no actor ever gets it."""
-        return client_of(self._cluster).cancel(id)
+        return client_of(self._cluster).cancel(f"{self._namespace}/{id}")
 
     def consume(self, queue_name: str, prefetch: int = 1, timeout: int = 30000) -> dramatiq.Consumer:
         """Become a worker of a queue. `prefetch` applies only outside Dramatiq's worker."""
@@ -274,5 +297,5 @@ class ResultBackend(dramatiq.results.ResultBackend):
 
     def _store(self, message_key: str, result: Any, ttl: int) -> None:
         value = self.encoder.encode(result)
-        with _writing() as timeout:
+        with _writing(is_result=True) as timeout:
             client_of(self._cluster).kv.put(message_key, value, ttl=ttl / 1000, timeout=timeout)

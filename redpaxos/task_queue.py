@@ -10,6 +10,7 @@ from contextlib import suppress
 from datetime import datetime
 from time import monotonic
 from typing import Any
+from uuid import uuid4
 from weakref import WeakKeyDictionary
 
 from msgspec import Raw
@@ -21,7 +22,7 @@ from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.consumers.puller import Puller
 from redpaxos.consumers.worker import Worker
 from redpaxos.decisions import Decision, to_datetime
-from redpaxos.errors import RejectedError
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.headers import bare
 from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard
 from redpaxos.paxos.releases import WORKER_RELEASE
@@ -35,6 +36,7 @@ STOP_SECONDS = 10.0
 # A commit's outcome must outlast its claim, or a worker could not tell whether to start a task that it has confirmed.
 _OUTCOME_SECONDS = 3600.0
 _DECLARE_SECONDS = 1.0  # A sender looks for the consumer this often, because an operator may have deleted it.
+_RETRY_SECONDS = 0.5
 _declared_at: WeakKeyDictionary[Client, dict[str, float]] = WeakKeyDictionary()
 
 
@@ -63,13 +65,36 @@ class TaskQueue:
     def send(
         self, message: bytes, *, timeout: float = CLIENT_TIMEOUT, id: str | None = None, **timing: Any
     ) -> str | None:
-        """Store a message on a majority of the disks. With `delay` or `at`, return the status of the proposal."""
+        """Store a message on a majority of the disks. With `delay` or `at`, return the status of the proposal.
+
+        Without a time limit, this also outlasts the refusals that come at once, such as that of a full disk.
+        """
+        own_id = id or uuid4().hex
+        while True:
+            try:
+                return self._send(message, own_id, timeout, timing)
+            except NotDoneError, OutcomeUnknownError:
+                if timeout < math.inf:
+                    raise
+            self._keys.thread.pause(_RETRY_SECONDS)  # This raises once the client is closed.
+
+    def _send(self, message: bytes, id: str, timeout: float, timing: dict[str, Any]) -> str | None:
         declared_at = _declared_at.setdefault(self.client, {})
         if monotonic() >= declared_at.get(self.name, -math.inf) + _DECLARE_SECONDS:
             self.declare(timeout)
             declared_at[self.name] = monotonic()
         outcome = self.client.propose(_value_of(message), id=id, stream=self.stream, timeout=timeout, **timing)
         return str(outcome.status) if timing else None
+
+    def sent_with(self, id: str) -> bytes | None:
+        """Return the message with an id that is in use, or None if it is trimmed or erased."""
+        if value := delays.waiting_value(self.client.kv, id, TIMEOUT_SECONDS):
+            return message_of(value)
+        found = self.client.lookup(id)
+        if found.revision is None or found.trimmed:
+            return None
+        entry = next(self.client.log(found.revision, limit=1))
+        return None if entry.is_erased else message_of(entry.json)
 
     def declare(self, timeout: float = CLIENT_TIMEOUT) -> None:
         """Create the consumer if it is missing, so that retention waits for it. A deleted queue starts empty."""

@@ -13,7 +13,8 @@ from dramatiq.middleware import TimeLimitExceeded
 from dramatiq.results import ResultFailure, ResultMissing, Results
 
 from redpaxos.dramatiq import Broker, ResultBackend
-from redpaxos.errors import RejectedError
+from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.task_queue import TaskQueue
 from redpaxos.testing import LocalCluster
 from tests.helpers.cluster import eventually
 
@@ -128,6 +129,59 @@ def test_a_delayed_message_waits_in_the_cluster_and_its_id_sends_it_once(broker)
             note.send_with_options(args=["bob"], id="bob", delay=HOUR)
         broker.join("default", timeout=DEADLINE)
     assert calls == ["ann"]
+
+
+@pytest.mark.parametrize("delay", [None, HOUR])
+def test_a_retry_with_an_id_returns_the_first_message_and_another_call_is_refused(broker, client, delay):
+    _, note = recording(broker)
+    first, retry = (note.send_with_options(args=[("ann", 1)], id="ann", delay=delay) for _ in range(2))
+    assert retry.message_id == first.message_id
+    client.propose("no message", id="dramatiq/other")
+    for name, own_id in (("bob", "ann"), ("bob", "other")):
+        with pytest.raises(RejectedError, match=own_id):
+            note.send_with_options(args=[name], id=own_id, delay=delay)
+
+
+def test_each_namespace_has_its_own_ids(client):
+    brokers = [Broker(client, namespace=name) for name in ("shop", "crm")]
+    for broker in brokers:
+        recording(broker)[1].send_with_options(args=["ann"], id="ann", delay=HOUR)
+    assert brokers[0].cancel("ann")
+    assert client.lookup("crm/ann").status == "waiting"
+
+
+def test_a_result_that_is_too_large_repeats_neither_its_actor_nor_the_rest_of_the_pipeline(broker):
+    calls, note = recording(broker)
+
+    @dramatiq.actor(broker=broker, store_results=True)
+    def large():
+        calls.append("large")
+        return "x" * 1_200_000
+
+    with working(broker):
+        steps = [large.message(), note.message_with_options(args=["next"], pipe_ignore=True)]
+        dramatiq.pipeline(steps, broker=broker).run()
+        broker.join("default", timeout=DEADLINE)
+    assert calls == ["large", "next"]
+
+
+def test_a_send_without_a_time_limit_outlasts_refusals_under_one_id(client, monkeypatch):
+    propose = client.propose
+    errors = [NotDoneError("full"), OutcomeUnknownError("overloaded", ""), NotDoneError("full")]
+    ids = []
+
+    def refusing(*values, **options):
+        ids.append(options["id"])
+        if errors:
+            raise errors.pop()
+        return propose(*values, **options)
+
+    monkeypatch.setattr(client, "propose", refusing)
+    queue = TaskQueue(client, "dramatiq.default")
+    with pytest.raises(NotDoneError):
+        queue.send(b"{}")
+    queue.send(b"{}", timeout=math.inf)
+    assert [entry.id for entry in client.log()] * 3 == ids[1:]
 
 
 def test_what_cannot_be_honoured_is_refused(broker):

@@ -168,6 +168,17 @@ def test_a_due_value_waits_for_room():
     assert node.replica.next_revision == 2
 
 
+def test_new_delayed_values_may_use_only_half_of_the_reserve():
+    node = DelayLeader()
+    node.context.room.note_disk(*SHORT)
+    heartbeats(node, short=MEMBERS)
+    first = {"id": "first", "value": 1, "delay_ms": 60_000}
+    assert node.ask(**first)[0]["status"] == "waiting"
+    node.context.room.note_disk(*EXHAUSTED)
+    assert node.ask(**first | {"id": "second"})[0]["reason"] == f"unknown: {DISK_FULL}"
+    assert [node.ask(**request)[0]["status"] for request in (first, {"cancel": "first"})] == ["waiting", "cancelled"]
+
+
 def test_a_restore_stops_at_the_reserve():
     node = Leader()
     node.replica.executor.key_value.execute(encode(Restore("x", 0)))
