@@ -11,7 +11,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from operator import attrgetter
 from typing import Any
 from weakref import WeakKeyDictionary, WeakSet
@@ -32,7 +32,7 @@ from redpaxos.errors import (
     RedpaxosError,
     RejectedError,
 )
-from redpaxos.rpc.futures import CLIENT_TIMEOUT, Bell
+from redpaxos.rpc.futures import CLIENT_TIMEOUT, Bell, checked_seconds
 from redpaxos.task_queue import STOP_SECONDS, TaskQueue, message_of
 
 __all__ = ["Broker", "ResultBackend"]
@@ -85,12 +85,12 @@ class Broker(dramatiq.Broker):
         cluster: Cluster = None,
         *,
         namespace: str = "dramatiq",
-        ttl: float = 10.0,
+        ttl: float | timedelta = 10.0,
         middleware: list[dramatiq.Middleware] | None = None,
     ) -> None:
         self._cluster = checked_cluster(cluster)
         self._namespace = namespace
-        self._ttl = ttl
+        self._ttl = checked_seconds("ttl", ttl)
         self._pools: WeakKeyDictionary[Any, _Pool] = WeakKeyDictionary()  # By a worker's `work_queue`.
         super().__init__(middleware)
 

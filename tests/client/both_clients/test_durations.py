@@ -59,7 +59,9 @@ def test_every_duration_is_annotated_with_timedelta():
         for name, kind in durations_in(inspect.unwrap(each).__annotations__).items()
     }
     assert len(found) > 100
-    assert [where for where, kind in found.items() if "timedelta" not in kind] == []
+    # Dramatiq's interface defines these, in milliseconds.
+    inherited = [f"redpaxos.dramatiq.Broker.{each}" for each in ("consume(timeout)", "enqueue(delay)", "join(timeout)")]
+    assert [where for where, kind in found.items() if "timedelta" not in kind] == inherited
 
 
 async def result_of(found):
