@@ -40,7 +40,8 @@ class Shop(ExitStack):
 
     def run(self, handler, *options, **how):
         path = handler if ":" in handler else f"{OWN}:{handler}"
-        return Worker(["consumer", "run", self.name, "--handler", path, "--prefix", self.name, *options], self, **how)
+        prefix = () if "--prefix" in options else ("--prefix", self.name)
+        return Worker(["consumer", "run", self.name, "--handler", path, *prefix, *options], self, **how)
 
     def record(self):
         return ConsumerKeys(self.client.kv, self.name).read(DEADLINE_SECONDS)[0].record

@@ -69,7 +69,7 @@ def test_a_repeated_call_keeps_the_first_result(shop):
 def test_a_second_prefix_is_refused_and_a_new_consumer_may_begin_at_the_end(shop):
     shop.order("old")
     worker = run(shop, "count_from", "--prefix", "mails/", "--prefix", "texts/")
-    assert (worker.await_end(), "one prefix" in worker.process.errors.read_text()) == (2, True)
+    assert (worker.await_end(), "one prefix" in worker.last_line) == (2, True)
     worker = run(shop, "count_from", "--from", "end", "--no-follow")
     assert (worker.await_end(), worker.lines()[1:]) == (0, [])
 

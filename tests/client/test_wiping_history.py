@@ -63,7 +63,7 @@ def test_former_values_and_errors_stay_for_watches_until_a_wipe(redis_server, tm
 
         restart()
         assert [item.value for item in kv.items("key/")] == [b"kept", b"unread"]
-        assert [each.error for each in billing.status().parked] == ["ValueError: <erased>"]
+        assert not billing.status().parked
         with pytest.raises(HistoryLostError):
             next(kv.watch("key/", 1))
 

@@ -4,6 +4,7 @@ import math
 import threading
 import time
 from contextlib import contextmanager
+from datetime import timedelta
 
 import dramatiq
 import pytest
@@ -37,7 +38,7 @@ def client(nodes):
 
 @pytest.fixture
 def broker(client):
-    broker = Broker(client)
+    broker = Broker(client, ttl=timedelta(seconds=10))
     broker.add_middleware(Results(backend=ResultBackend(client)))
     return broker
 

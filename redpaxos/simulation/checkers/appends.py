@@ -37,13 +37,16 @@ class ChosenText(msgspec.Struct):
     last_versions: dict[str, int] | None = None
     repeated: bool = False
     headers: msgspec.Raw = msgspec.Raw()
+    key: str = ""
 
     @property
     def entry(self) -> Entry:
         """Return the entry that the text shows."""
         value = ERASED if self.erased and not self.value else bytes(self.value)
         content = self.id or "", join(bytes(self.headers), value), self.count
-        return Entry(self.revision, self.slot, self.ballot, *content, self.time, self.stream, self.version)
+        start, separator, _ = self.key.partition("-d")  # Only a delayed value's key has this form.
+        due = int(start) if separator else 0
+        return Entry(self.revision, self.slot, self.ballot, *content, self.time, self.stream, self.version, due=due)
 
 
 class RejectedText(msgspec.Struct):

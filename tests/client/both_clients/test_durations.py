@@ -17,6 +17,7 @@ import redpaxos.asyncio
 from docs.conf import INTERNAL_MEMBERS
 from redpaxos import textbook
 from redpaxos.celery import OnceTask
+from redpaxos.dramatiq import Broker
 from redpaxos.kv import Expiring, Put
 from redpaxos.once import once
 from redpaxos.paxos.settings import Settings
@@ -125,7 +126,7 @@ def test_every_method_with_a_duration_runs_with_a_timedelta(tmp_path, redpaxos_n
     values |= dict.fromkeys(("token", "revision", "before", "permits", "parties"), 1) | {"revisions": [1]}
     values |= {"command": b"c", "question": b"q", "kind": Empty, "values": ["v"], "id": "i", "handler": repr}
     values |= {"proposals": [{"value": "v"}]}
-    called = {DropIn, AsyncDropIn, Redis}  # They have a test of their own.
+    called = {DropIn, AsyncDropIn, Redis, Broker}  # They have a test of their own.
 
     async def call(subjects, **more):
         for subject in subjects:

@@ -106,7 +106,8 @@ def projection(*, unordered=False):
     if not unordered:
         return source
     without_chairs = "lambda entry: apply(entry) if entry.value != 'chair' else 1 / 0, attempts=1"
-    runs = [run.replace("apply,", f"{handler}, unordered=True,") for handler in (without_chairs, "apply")]
+    options = "unordered=True, from_revision='start'"
+    runs = [run.replace("apply,", f"{handler}, {options},") for handler in (without_chairs, "apply")]
     return source.replace(run, "".join(runs))
 
 

@@ -1,13 +1,16 @@
 """Clients send chains with propose_each(). The log must agree with each call's result, and keep the call's order."""
 
+from datetime import UTC, datetime
 from functools import partial
 
-from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError
+from redpaxos.decisions import MILLISECOND, since_epoch
+from redpaxos.errors import IdUsedError, IdWaitingError, NotDoneError, OutcomeUnknownError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.values import Append
 from tests.simulation.directed.running import FULL_NODES, DirectedSimulation, losing, quiet_plan
 
 CHAINS = "chains"
+PAST = datetime(2020, 1, 1, tzinfo=UTC)
 
 
 def chains_beside_releases(seed):
@@ -24,8 +27,8 @@ def _race_releases(run, client):
     for number in range(12):
         rows = [{"id": f"{number}/{place}", "value": place} for place in range(4)]
         taken = run.rng.choice(rows[:-1])["id"]
-        run.invariants.requests.note_command(LOG, Append(taken, (b"-1",)))
-        client.propose(-1, id=taken, delay=0)
+        run.invariants.requests.note_command(LOG, Append(taken, (b"-1",), due=since_epoch(PAST) // MILLISECOND))
+        client.propose(-1, id=taken, at=PAST)
         run.sleep(run.rng.uniform(0, 0.01))
         index = _propose(run, client, rows)
         run.sleep(0.1)
@@ -66,7 +69,7 @@ def _propose(run, client, rows):
     """Make one call, and check the rows that it confirms. Return their number."""
     try:
         count = len(client.propose_each(rows))
-    except (IdUsedError, NotDoneError, OutcomeUnknownError) as error:
+    except (IdUsedError, IdWaitingError, NotDoneError, OutcomeUnknownError) as error:
         count = error.index
     revisions = [run.log.revisions.get(row["id"]) for row in rows[:count]]
     values = [revision and int(run.log.entries[revision - 1].value) for revision in revisions]
