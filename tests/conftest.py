@@ -44,6 +44,7 @@ _LONG_FILES = (
     "tests/verification/mutations/test_engines.py",
     "tests/locks/ownership/test_table.py",
     "tests/task_queue/test_workers.py",
+    "tests/node/test_full_disks.py",
     "tests/project/manual/test_blocks.py",
     "tests/project/manual/test_production.py",
 )
