@@ -147,6 +147,8 @@ def test_status_names_the_members_that_share_a_disk(hosts_with):
 @pytest.mark.parametrize("old", [("l1",), ("p1",), (*ACCEPTORS, "l1")], ids=["learner", "leader", "all but the leader"])
 def test_a_replica_that_names_no_disk_is_no_second_copy(hosts_with, previous_release, old):
     hosts = hosts_with(p1="shop", l1="shop")
+    # A new cluster would begin at the latest version, and refuse the older nodes.
+    hosts.cluster.configure(kept_log_bytes=1000, snapshot_bytes=1000, max_cluster_version=15)
     for node in (*ACCEPTORS, "p1", "l1"):
         hosts.start(node, release=previous_release if node in old else None)
     hosts.append()

@@ -8,8 +8,9 @@ import shutil
 import subprocess
 import sys
 from concurrent.futures import ThreadPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from threading import Event
 
 import pytest
 from redis import Redis
@@ -57,9 +58,30 @@ def volume_of(cluster, node):
 def occupy(cluster, node, left_bytes):
     """Let another program take all but this much of a node's volume. Return its file."""
     path = volume_of(cluster, node) / "other"
-    with path.open("wb") as file:
-        os.posix_fallocate(file.fileno(), 0, max(1, shutil.disk_usage(path).free - left_bytes))
+    with path.open("ab") as file:
+        os.posix_fallocate(file.fileno(), file.tell(), max(1, shutil.disk_usage(path).free - left_bytes))
     return path
+
+
+@contextmanager
+def kept_short(cluster, left_bytes):
+    """Take whatever space the proposers free by themselves, as when a write-ahead log shrinks."""
+    is_done = Event()
+
+    def keep_taking():
+        while not is_done.wait(0.01):
+            for node in cluster.proposers:
+                occupy(cluster, node, left_bytes)
+
+    for node in cluster.proposers:
+        occupy(cluster, node, left_bytes)
+    with ThreadPoolExecutor(1) as pool:
+        taking = pool.submit(keep_taking)
+        try:
+            yield
+        finally:
+            is_done.set()
+        taking.result()
 
 
 def append(client, count, acknowledged):
@@ -107,32 +129,32 @@ def assert_all_have(cluster, client, acknowledged, first_revision):
 
 @pytest.mark.parametrize("layout", [NODES, ACTORS])
 def test_a_full_cluster_serves_all_but_new_entries_and_continues_after_the_printed_remedy(start, layout, tmp_path):
-    cluster, client = start(120, layout=layout)
+    cluster, client = start(200, layout=layout)
     first = client.propose("first", id="first")
     acknowledged = {}
     fill(client, acknowledged)
-    # The stores' own files vary by a few megabytes, which must not end the shortage.
-    for node in cluster.proposers:
-        occupy(cluster, node, 28 * 1024**2)
+    with kept_short(cluster, 55 * 1024**2):
+        eventually(lambda: health(client).is_full)
+        assert client.propose("first", id="first").revision == first.revision
+        client.propose("due", id="due", delay=0.01)
+        with Redis.from_url(cluster.url) as redis, redis.pubsub(ignore_subscribe_messages=True) as replies:
+            replies.subscribe(f"redpaxos:{cluster.name}:reply:me")
+            replies.get_message(timeout=1)
+            redis.publish(f"redpaxos:{cluster.name}:propose", json.dumps({"id": "json", "value": 1, "reply": "me"}))
+            assert (
+                json.loads(replies.get_message(timeout=DEADLINE_SECONDS)["data"])["reason"] == f"unknown: {DISK_FULL}"
+            )
+        with client.lock("invoices", wait=DEADLINE_SECONDS):
+            client.kv.put("key", "1")
+        handled = []
+        client.consumer("kitchen").run(handled.append, follow=False)
+        assert [entry.revision for entry in handled] == list(range(1, max(acknowledged) + 1))
+        run(cluster, "backup", str(tmp_path / "backup"))
+        assert client.end_revision() == max(acknowledged) + 1
 
-    assert client.propose("first", id="first").revision == first.revision
-    client.propose("due", id="due", delay=0.01)
-    with Redis.from_url(cluster.url) as redis, redis.pubsub(ignore_subscribe_messages=True) as replies:
-        replies.subscribe(f"redpaxos:{cluster.name}:reply:me")
-        replies.get_message(timeout=1)
-        redis.publish(f"redpaxos:{cluster.name}:propose", json.dumps({"id": "json", "value": 1, "reply": "me"}))
-        assert json.loads(replies.get_message(timeout=DEADLINE_SECONDS)["data"])["reason"] == f"unknown: {DISK_FULL}"
-    with client.lock("invoices", wait=DEADLINE_SECONDS):
-        client.kv.put("key", "1")
-    handled = []
-    client.consumer("kitchen").run(handled.append, follow=False)
-    assert [entry.revision for entry in handled] == list(range(1, max(acknowledged) + 1))
-    run(cluster, "backup", str(tmp_path / "backup"))
-    assert client.end_revision() == max(acknowledged) + 1
-
-    pattern = r"`redpaxos (log trim .*?)` \(the log has 1 to (\d+)\)"
-    printed = []
-    eventually(lambda: printed.extend(re.findall(pattern, run(cluster, "status"))) or printed)
+        pattern = r"`redpaxos (log trim .*?)` \(the log has 1 to (\d+)\)"
+        printed = []
+        eventually(lambda: printed.extend(re.findall(pattern, run(cluster, "status"))) or printed)
     remedy, last = printed[0]
     kept = int(last) - 20
     run(cluster, *shlex.split(remedy.replace("REVISION", str(kept))))
@@ -166,7 +188,7 @@ def test_a_node_that_fills_again_while_it_catches_up_follows_a_second_trim(start
     cluster, client = start(600, {"n2": 80})
     acknowledged = {}
     with ThreadPoolExecutor(4) as pool:
-        list(pool.map(lambda _: append(client, 650, acknowledged), range(4)))
+        list(pool.map(lambda _: append(client, 850, acknowledged), range(4)))
     client.trim(max(acknowledged) - 1400)
     eventually(lambda: "copies the log" in run(cluster, "status") and health(client).nodes["n2"].is_exhausted)
     kept = max(acknowledged) - 20

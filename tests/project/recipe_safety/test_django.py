@@ -165,7 +165,7 @@ def test_a_hung_query_holds_up_only_its_stream(site, nodes, connections):
     site.configure(connections)
     first, _ = nodes.connect(timeout=60).stream("locked").append({"item": "pie"}, {"item": "jam"})
     blocker = site.connect()
-    blocker.execute("INSERT INTO sales_order (key, item) VALUES (%s, 'uncommitted')", [first.key])
+    blocker.execute("INSERT INTO sales_order (key, item) VALUES (%s, 'uncommitted')", [f"orders/{first.key}"])
     site.run(nodes, "handle_async")
     eventually(lambda: site.rows(f"SELECT pid {OTHERS} AND wait_event_type = 'Lock'"), 60)
     order(nodes, 20)
