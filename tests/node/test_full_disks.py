@@ -189,8 +189,15 @@ def test_a_node_that_fills_again_while_it_catches_up_follows_a_second_trim(start
     acknowledged = {}
     with ThreadPoolExecutor(4) as pool:
         list(pool.map(lambda _: append(client, 850, acknowledged), range(4)))
-    client.trim(max(acknowledged) - 1400)
-    eventually(lambda: "copies the log" in run(cluster, "status") and health(client).nodes["n2"].is_exhausted)
+    first_kept = max(acknowledged) - 1400
+    client.trim(first_kept)
+
+    def is_full_again():
+        """The node may or may not have lost its state on the way, as the others delete the trimmed slots."""
+        report = health(client, timeout=2).nodes.get("n2")
+        return report is not None and report.is_exhausted and (report.revision or 0) > first_kept
+
+    eventually(is_full_again)
     kept = max(acknowledged) - 20
     client.trim(kept)
     assert_all_have(cluster, client, acknowledged, kept)
