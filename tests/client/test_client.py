@@ -249,14 +249,11 @@ def test_the_timeout_for_a_node_that_is_behind_starts_when_it_falls_behind(monke
     def answer(message: WireMessage) -> WireMessage | None:
         if isinstance(message, Read):
             return Answer(message.number, known=True, body=b"")
-        if isinstance(message, ReadSelection):
-            return SelectedPage(message.number, (), 1, ended, 1, is_linearizable=True)
-        if not isinstance(message, ReadLog):
+        if not isinstance(message, ReadSelection):
             return None
-        entries = tuple(
-            Entry(slot + 1, slot, Ballot(1, "n1"), "", b"1") for slot in range(message.first_revision - 1, ended - 1)
-        )
-        page = LogPage(message.number, entries, ended)
+        revisions = range(message.selection.position, ended)
+        entries = tuple(Entry(revision, revision - 1, Ballot(1, "n1"), "", b"1") for revision in revisions)
+        page = SelectedPage(message.number, entries, 1, ended, ended, is_linearizable=message.is_linearizable)
         asked.set()
         return page
 

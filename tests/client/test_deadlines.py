@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from redpaxos.client import Client, thread_of
+from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.messages.decrees import (
@@ -18,7 +18,7 @@ from redpaxos.paxos.messages.decrees import (
     ListedDecree,
 )
 from redpaxos.paxos.messages.log import LogStart, ReadSelection, SelectedPage, TrimLog
-from redpaxos.paxos.messages.wire import AskReport, LogPage, Outcome, OutcomeKind, Query, ReadLog, Report
+from redpaxos.paxos.messages.wire import AskReport, LogPage, Outcome, OutcomeKind, Query, Report
 from redpaxos.paxos.values import Entry
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
@@ -95,13 +95,17 @@ def test_a_later_request_gets_only_the_time_that_is_left(node, client, *, call, 
 
 def test_a_node_that_is_behind_and_then_silent_gets_only_the_time_that_is_left(node, client, monkeypatch):
     def behind(message):
-        node.silent_at = ReadLog if message.waits else node.silent_at
-        node.passed_seconds = TIMEOUT - 0.1 if isinstance(message, ReadLog) else node.passed_seconds
-        return node(message)
+        if not isinstance(message, ReadSelection):
+            return node(message)
+        if message.is_linearizable:
+            return SelectedPage(message.number, (), 1, 5, 1, is_linearizable=True)
+        if node.passed_seconds:
+            return None
+        node.passed_seconds = TIMEOUT - 0.1
+        return SelectedPage(message.number, (), 1, 1, 1)
 
     script(monkeypatch, behind)
-    monkeypatch.setattr("redpaxos.rpc.log_reader.PAGE_SECONDS", 0.1)
-    thread_of(client).engine.reads.seen_revision = 5
+    monkeypatch.setattr("redpaxos.rpc.selection_reader.PAGE_SECONDS", 0.1)
     with within(2.5), pytest.raises(NotDoneError):
         list(client.log())
 

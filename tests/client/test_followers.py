@@ -79,15 +79,13 @@ def test_a_short_read_is_one_linearizable_request(client, sent, read):
     assert sent[0].is_linearizable
 
 
-def test_a_long_read_requests_one_page_early_and_still_reports_a_trim(client, sent):
+def test_a_long_read_reports_a_trim(client):
     for _ in range(5):
         client.propose("x" * 300_000)
     assert [entry.revision for entry in client.log()] == [1, 2, 3, 4, 5, 6]
-    sent.clear()
     entries = client.log(2, node="n1")
     eventually(lambda: client.end_revision(node="n1") == 7)
     assert [next(entries).revision for _ in range(2)] == [2, 3]
-    eventually(lambda: {each.first_revision for each in sent if isinstance(each, ReadLog)} == {2, 3, 4, END_SLOT})
     client.trim(6)
     eventually(lambda: LogReader(thread_of(client)).first_revision(node="n1", timeout=60) == 6)
     with pytest.raises(TrimmedError):
