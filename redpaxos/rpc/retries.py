@@ -5,6 +5,7 @@ while the cluster has no quorum, the client sends only requests that propose not
 the answer should arrive in time.
 """
 
+import math
 import secrets
 from collections.abc import Callable
 from contextlib import suppress
@@ -36,11 +37,19 @@ class Retries:
         self._commands = commands
 
     async def run(
-        self, group: str, request_id: str, call: Callable[[float], Work[Committed]], timeout: float
+        self,
+        group: str,
+        request_id: str,
+        call: Callable[[float], Work[Committed]],
+        timeout: float,
+        began_at: float = math.inf,
     ) -> Committed:
-        """Make a call, which takes its timeout. Repeat it after a refusal that may be temporary."""
+        """Make a call, which takes its timeout. Repeat it after a refusal that may be temporary.
+
+        The timeout counts from `began_at`, if that is in the past.
+        """
         loop = self._loop
-        deadline = loop.now + timeout
+        deadline = min(began_at, loop.now) + timeout
         pause_seconds = SEARCH_SECONDS
         factor = _LOG_REFUSAL_FACTOR if group == LOG else _DECREE_REFUSAL_FACTOR
         while True:

@@ -21,13 +21,13 @@ from redpaxos.paxos.effects import Announcement, Send
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Executed, JsonCommands, JsonRequest, LocalMessage, Message, Refused
 from redpaxos.paxos.messages.wire import (
+    Appended,
     Call,
     CallDeclined,
     Outcome,
     Query,
     Results,
-    Submit,
-    SubmitAppend,
+    Submission,
 )
 from redpaxos.paxos.published.announcements import refusal_of
 from redpaxos.paxos.published.channels import CHOSEN, REJECTED
@@ -76,7 +76,7 @@ class RequestLog:
 
     def note_received(self, group: str, source: str, message: Message) -> None:
         """Log the requests in a message, if it has any."""
-        if isinstance(message, Submit | SubmitAppend):
+        if isinstance(message, Submission):
             self._note_arrivals(group, [command.id for command in message.commands], f"from {source}")
         elif isinstance(message, Query):
             self._note_arrivals(group, [message.id], f"from {source}")
@@ -108,6 +108,10 @@ class RequestLog:
             if isinstance(message, Outcome):
                 answered.add((group, message.id))
                 self._settle(group, message.id, describe_outcome(group, message))
+            elif isinstance(message, Appended):
+                for entry in message.entries:
+                    answered.add((group, entry.id))
+                    self._settle(group, entry.id, describe_success(group, entry.revision, is_repeat=False))
             elif isinstance(message, Results | CallDeclined):
                 log_operations(f"{self._node}: to {send.target}", message)
         for announcement in announcements:

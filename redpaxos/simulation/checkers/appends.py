@@ -11,7 +11,7 @@ import msgspec
 
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.headers import bare, join
-from redpaxos.paxos.messages.wire import NO_PREDECESSOR, Outcome, OutcomeKind, SubmitAppend
+from redpaxos.paxos.messages.wire import NO_PREDECESSOR, Outcome, OutcomeKind, SubmitAppend, SubmitMerged
 from redpaxos.paxos.values import ERASED, Append, Entry, LogCommand
 from redpaxos.simulation.checkers.facts import Fail, Group, Refusal, as_append, streams_of
 from redpaxos.simulation.world.trace import render
@@ -79,9 +79,15 @@ class AppendChecker:
 
     # ---- requests ----------------------------------------------------------------------------------------------------
 
-    def note_attempt(self, client: str, message: SubmitAppend) -> None:
+    def note_attempt(self, client: str, message: SubmitAppend | SubmitMerged) -> None:
         """Record one transmission of a client's request."""
-        self._attempts[client, message.attempt] = message.commands
+        self._attempts[client, message.attempt] = tuple(map(as_append, message.commands))
+
+    def merged_value(self, client: str, attempt: int, command_id: str) -> bytes:
+        """Return the value that a client has sent with this id in a merged request, or nothing if there is none."""
+        return next(
+            (each.values[0] for each in self._attempts.get((client, attempt), ()) if each.id == command_id), b""
+        )
 
     def note_published(self, command: LogCommand, reply: str) -> None:
         """Record a log request published on the JSON channel. Each reply name must belong to a single request."""
