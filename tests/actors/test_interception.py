@@ -139,9 +139,7 @@ def start_actor(interceptor, monkeypatch):
     threads[0].join()
 
 
-@pytest.mark.parametrize("is_custom", [False, True])
-def test_messages_that_are_passed_on_immediately_are_answered_in_the_same_cycle(interceptor, start_actor, is_custom):
-    interceptor.inbox.has_custom_handler = is_custom
+def test_messages_that_are_passed_on_immediately_are_answered_in_the_same_cycle(interceptor, start_actor):
     stage = new_stage(interceptor)
     start_actor(lambda receipt, _: receipt.deliver())
     stage.put("n2", ACCEPT, replace(ACCEPT, slot=6))

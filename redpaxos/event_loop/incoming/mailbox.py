@@ -202,11 +202,12 @@ class Mailbox:
     # ---- the event loop's thread
     # ------------------------------------------------------------------------------------------
 
-    def begin(self, run_timers: Callable[[float], float], offer: Deliver) -> None:
+    def begin(self, run_timers: Callable[[float], float], offer: Deliver, subscribed: Deliver | None = None) -> None:
         """Start waiting for the timers and the transport. Call this once, on the event loop's thread, before wait().
 
         `run_timers` fires the due timers, and returns the seconds until the next one, capped by its argument.
-        `offer` receives a payload if it was the only one in a read from the transport.
+        `offer` receives a payload if it was the only one in a read from the transport. It replaces the callback
+        `subscribed`, which is deliver() by default.
         """
         self._owner = threading.get_ident()
         self._run_timers = run_timers
@@ -216,7 +217,7 @@ class Mailbox:
                 # A command queued before the pipe existed wrote no byte, so wait() must not try to read one.
                 self._interrupted.clear()
             self._transport.wake_on(self._pipe.receiver.fileno())
-            self._transport.offer_single_payloads(self.deliver, offer)
+            self._transport.offer_single_payloads(subscribed or self.deliver, offer)
             self._wait = self._transport.poll
 
     def stop(self) -> None:
