@@ -12,8 +12,10 @@ from redpaxos.simulation.clients import client
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw
-from redpaxos.simulation.scenarios.targeted.answers import draw_takeovers
+from redpaxos.simulation.scenarios.targeted.answers import CROWD_INTERVAL, draw_takeovers
 from tests.simulation.answers import run_takeovers
+from tests.verification.mutations.catalogue.all import BY_NAME
+from tests.verification.mutations.mutant import mutated
 
 PUBLISHED = Request(1.0, "door-append", id="a", value=b"12345")
 
@@ -68,6 +70,12 @@ def test_answers_are_true_through_takeovers_trims_and_erasures():
     results = list(map(run_takeovers, range(25)))
     assert [result.report() for result in results if result.violation] == []
     assert any(result.log.erased and result.log.first_revision > 1 for result in results)
+
+
+@pytest.mark.slow
+def test_the_checkers_find_a_client_that_mixes_up_the_outcomes_of_merged_calls():
+    with mutated(BY_NAME["a client gives a merged call the outcome of another"]):
+        assert any(run_takeovers(seed).violation for seed in range(0, 25, CROWD_INTERVAL))
 
 
 def test_every_node_has_valid_settings():

@@ -3,13 +3,13 @@
 import pytest
 
 from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, UNSENT_COUNT, DecisionBroadcaster
+from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, UNSENT_BYTES, UNSENT_COUNT, DecisionBroadcaster
 from redpaxos.paxos.context import CycleTime
 from redpaxos.paxos.effects import LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer
 from redpaxos.paxos.groups import LOG, decree_group
 from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Executed, Expired, SlotsAwaited
 from redpaxos.paxos.messages.wire import Decided
-from redpaxos.paxos.values import SLOW_VALUE_BYTES, Command, Entry
+from redpaxos.paxos.values import Command, Entry
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, SETTINGS, batch, context
 
 SECOND = Ballot(2, "p1")
@@ -145,14 +145,14 @@ def test_a_decision_that_a_fresh_read_on_another_node_needs_is_sent_immediately(
 
 
 def test_a_large_value_is_sent_immediately(stage: Stage) -> None:
-    long = batch(Command("", b"x" * SLOW_VALUE_BYTES))
+    long = batch(Command("", b"x" * UNSENT_BYTES))
     stage.choose(0)
     stage.broadcaster.handle("p1", Chosen(1, FIRST, long))
     assert stage.broadcaster.flush() == Effects(send=(*decided(0), Send(LEARNERS, Decided(FIRST, 1, long))))
 
 
 def test_values_that_are_large_together_are_sent_immediately(stage: Stage) -> None:
-    half = batch(Command("", b"x" * (SLOW_VALUE_BYTES // 2)))
+    half = batch(Command("", b"x" * (UNSENT_BYTES // 2)))
     for first in (0, 2):
         stage.broadcaster.handle("p1", Chosen(first, FIRST, half))
         assert stage.broadcaster.flush() == WAIT
@@ -189,15 +189,13 @@ def test_the_pause_is_short_for_five_seconds_after_other_nodes_may_have_readers(
     assert stage.broadcaster.flush() == wait
 
 
-@pytest.mark.parametrize(
-    "executed", [Executed(1, FIRST, (Entry(1, 1, FIRST, "", b"1"),)), Executed(1, FIRST, (), digest=7)]
-)
-def test_an_entry_or_a_request_for_digests_shortens_the_pause_once(stage: Stage, executed: Executed) -> None:
+def test_a_request_for_digests_shortens_the_pause_once_and_an_entry_does_not(stage: Stage) -> None:
     stage.broadcast_at(6000)
     stage.choose(0)
-    assert stage.broadcaster.handle("p1", Executed(0, FIRST, ())) + stage.broadcaster.flush() == WAIT_LONG
+    with_entry = Executed(0, FIRST, (Entry(1, 0, FIRST, "", b"1"),))
+    assert stage.broadcaster.handle("p1", with_entry) + stage.broadcaster.flush() == WAIT_LONG
     stage.choose(1)
-    assert stage.broadcaster.handle("p1", executed) + stage.broadcaster.flush() == WAIT
+    assert stage.broadcaster.handle("p1", Executed(1, FIRST, (), digest=7)) + stage.broadcaster.flush() == WAIT
     stage.time.milliseconds += 1
     assert stage.broadcaster.flush() == NOTHING
     assert stage.broadcaster.handle("p1", Expired(BROADCAST)) == Effects(send=decided(0, 1))

@@ -110,7 +110,7 @@ MODELS = _by_name(
 FEATURES = {
     **DIRECTED,
     **MODELS,
-    "answers": Feature(run_takeovers, ("paxos.requests.", "paxos.replica.replica"), seed_count=300),
+    "answers": Feature(run_takeovers, ("paxos.requests.", "paxos.replica.replica", "rpc.merging"), seed_count=300),
     "bottlenecks": Feature(run_bottleneck, ("paxos.retry",)),
     "clocks": Feature(
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)

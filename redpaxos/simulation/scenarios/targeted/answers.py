@@ -5,7 +5,7 @@ them, so a plan has most.
 """
 
 from collections.abc import Collection, Iterator
-from itertools import count
+from itertools import count, islice
 from random import Random
 
 from msgspec.structs import replace
@@ -34,7 +34,10 @@ FEATURES = {
 
 LOW_VALUE_BYTES = 200
 """The lower of two limits. With different settings, some values exceed it."""
+CROWD_INTERVAL = 5
+"""One seed in this many has a client with many concurrent calls, which it merges."""
 
+_CROWD_COUNT = 8
 _PUBLISHER = "publisher"
 _START_SECONDS = 0.7
 _CHAOS_SECONDS = 4.5
@@ -61,13 +64,14 @@ def draw_takeovers(seed: int) -> Plan:
     chaos_seconds = max(_CHAOS_SECONDS, *(fault.at + fault.seconds for fault in faults))
     if ephemeral := tuple(node.name for node in nodes if node.is_in_memory):
         faults.append(Fault(rng.uniform(1.5, _CHAOS_SECONDS), RETIRED, ephemeral, amount=rng.choice((0.0, 0.2))))
+    crowds = (_draw_crowd(Random(f"crowd {seed}"), features),) if seed % CROWD_INTERVAL == 0 else ()
     plan = Plan(
         seed,
         nodes,
         members=tuple(node.name for node in nodes if "acceptor" in node.roles),
         settings=settings,
         links=LinkPlan(loss=rng.choice((0.0, 0.0, 0.03)), spread_seconds=rng.choice((0.0, 0.02))),
-        clients=_draw_clients(rng, features, returned_at=faults[0].at + faults[0].seconds),
+        clients=_draw_clients(rng, features, returned_at=faults[0].at + faults[0].seconds) + crowds,
         faults=tuple(sorted(faults, key=lambda fault: fault.at)),
         chaos_seconds=chaos_seconds,
         core=tuple(node.name for node in nodes),
@@ -185,6 +189,18 @@ def _draw_clients(rng: Random, features: Collection[str], returned_at: float) ->
         ClientPlan("python", tuple(calls), lane_count=4),
         ClientPlan("remover", tuple(sorted(removals, key=lambda request: request.at)), lane_count=2),
     )
+
+
+def _draw_crowd(rng: Random, features: Collection[str]) -> ClientPlan:
+    """Draw a client whose callers begin at the same moments. It shares its ids with the publisher."""
+    workload = ProposalWorkload(rng, features)
+    requests: list[Request] = []
+    for at in sorted(rng.uniform(_START_SECONDS, _CHAOS_SECONDS) for _ in range(8)):
+        drawn = (request for request in iter(workload.draw, None) if request.id and not request.key)
+        for request in islice(drawn, _CROWD_COUNT):
+            own_id = request.id if rng.random() < 0.2 else f"crowd-{request.id}"
+            requests.append(replace(request, at=at, verb="append", id=own_id))
+    return ClientPlan("crowd", tuple(requests), lane_count=_CROWD_COUNT)
 
 
 class ProposalWorkload:

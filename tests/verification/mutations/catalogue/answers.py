@@ -3,6 +3,7 @@
 from tests.verification.mutations.mutant import Mutant
 
 _VERDICTS = "tests/paxos/requests/test_verdicts.py"
+_MERGING = "tests/rpc/test_merging.py"
 _PROOF = "a final answer needs proof"
 _ONE_OUTCOME = "a node proposes no copy whose earlier outcome it cannot see"
 
@@ -47,5 +48,21 @@ MUTANTS = (
         _ONE_OUTCOME,
         "tests/paxos/requests/test_size_limit.py"
         "::test_a_successor_that_has_missed_a_term_learns_its_limit_from_the_acceptors",
+    ),
+    Mutant(
+        "a client gives a merged call the outcome of another",
+        "Merger._confirm",
+        "request.calls.pop(entry.id, None)",
+        "request.calls.pop(next(reversed(request.calls), entry.id), None)",
+        "each call of a merged request has its own outcome",
+        f"{_MERGING}::test_each_call_of_a_request_gets_its_own_entry_whatever_their_order",
+    ),
+    Mutant(
+        "a merged attempt is forgotten when its call continues alone",
+        "Attempts.__init__",
+        "self.open.add(sent.number)",
+        "self.open.update([sent.number] if sent.outcome else [])",
+        _PROOF,
+        f"{_MERGING}::test_a_refusal_of_the_retry_leaves_the_merged_attempt_open",
     ),
 )
