@@ -16,6 +16,8 @@ These commands, each after `python -m`, give the figures of docs/performance.md,
     benchmarks.large_log
     benchmarks transports              for docs/transports.md
 
+`benchmarks calls` and `benchmarks arrivals` time single calls. With `--against PATH`, they compare two checkouts.
+
 `python -m benchmarks.work_queue` checks that the manual's endless work queue stays bounded, and writes little.
 
 The systems alternate in rounds, and a ratio is taken within a round, so that noise on the machine affects both sides.

@@ -3,7 +3,7 @@
 import os
 import sys
 import tempfile
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -11,7 +11,9 @@ import click
 from rich.console import Console
 
 from benchmarks.bench import DEFAULT, QUICK, run_bench
+from benchmarks.calls import CALLS, CLIENTS, arrivals, rates
 from benchmarks.conditions import gather, note
+from benchmarks.documents import SMALLEST_BYTES
 from benchmarks.events.comparison import compare_event_stores
 from benchmarks.failover import HOW, Plan, measure_failover
 from benchmarks.jobs.comparison import compare_jobs
@@ -19,9 +21,10 @@ from benchmarks.jobs.footprint import compare_footprints
 from benchmarks.jobs.publishers import compare_publishers
 from benchmarks.peers.comparison import compare_peers
 from benchmarks.report import print_run, write_json
-from benchmarks.systems.processes import ProcessError
+from benchmarks.systems.processes import THIS_CHECKOUT, Checkout, ProcessError
 from benchmarks.task_queues import compare_faults, compare_speeds
 from benchmarks.transports import compare_transports
+from tests.helpers.cluster import ACTORS, LAYOUTS
 
 _RESULTS = Path(__file__).parent / "results" / "bench.json"
 
@@ -38,6 +41,30 @@ def _seconds_option(default: float) -> Callable[[Any], Any]:
     return click.option(
         "--seconds", default=default, show_default=True, type=click.FloatRange(0.1), help="For each load and round."
     )
+
+
+def _choices_option(name: str, parameter: str, choices: Sequence[str]) -> Callable[[Any], Any]:
+    text = "Measure only this; may be repeated."
+    return click.option(name, parameter, multiple=True, default=choices, type=click.Choice(choices), help=text)
+
+
+def _checkouts(context: click.Context, parameter: click.Parameter, roots: Sequence[Path]) -> list[Checkout]:
+    others = [Checkout(str(root), root, str(root / ".venv" / "bin" / "python")) for root in dict.fromkeys(roots)]
+    for other in others:
+        if not Path(other.python).exists():
+            raise click.BadParameter(f"{other.python} does not exist; run `make demo` or `make test` in that checkout")
+    return [THIS_CHECKOUT, *others]
+
+
+_against_option = click.option(
+    "--against",
+    "checkouts",
+    multiple=True,
+    type=click.Path(exists=True, file_okay=False, resolve_path=True, path_type=Path),
+    callback=_checkouts,
+    help="Another checkout to compare with, which has a .venv; may be repeated.",
+)
+_layout_option = click.option("--layout", type=click.Choice(LAYOUTS), default=ACTORS, show_default=True)
 
 
 def _print(results: Iterable[str]) -> None:
@@ -93,6 +120,49 @@ def footprint(orders: int) -> None:
 def publishers(rounds: int, seconds: float) -> None:
     """Compare each way to publish from Python with JetStream's Python client."""
     _print(compare_publishers(rounds, seconds))
+
+
+@main.command()
+@_against_option
+@_choices_option("--call", "calls", CALLS)
+@click.option(
+    "--size",
+    "sizes",
+    multiple=True,
+    default=(200, 12_000),
+    show_default=True,
+    type=click.IntRange(SMALLEST_BYTES),
+    help="The bytes of a value; may be repeated.",
+)
+@_choices_option("--client", "clients", CLIENTS)
+@_choices_option("--callers", "callers", rates.CALLERS)
+@_layout_option
+@click.option("--jetstream/--no-jetstream", "has_jetstream", default=True, help="Whether a synced JetStream also runs.")
+@_rounds_option(3)
+@_seconds_option(0.3)
+def calls(checkouts: list[Checkout], rounds: int, **options: Any) -> None:
+    """Measure the rate and CPU time of propose(), a conditional append, a delayed proposal, a put and a lock."""
+    _print(rates.compare_calls(rates.Plan(round_count=rounds, **options), checkouts))
+
+
+@main.command("arrivals")
+@_against_option
+@click.option(
+    "--rate",
+    "rates",
+    multiple=True,
+    default=(20, 200, 1000),
+    show_default=True,
+    type=click.IntRange(1),
+    help="Arrivals a second; may be repeated.",
+)
+@_choices_option("--client", "clients", CLIENTS)
+@_layout_option
+@_rounds_option(4)
+@_seconds_option(2.0)
+def random_arrivals(checkouts: list[Checkout], rounds: int, **options: Any) -> None:
+    """Measure the latency of propose() across hosts, when calls arrive at random."""
+    _print(arrivals.compare_arrivals(arrivals.Plan(round_count=rounds, **options), checkouts))
 
 
 @main.command()

@@ -11,14 +11,18 @@ import socket
 import sys
 import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import closing, contextmanager
 from pathlib import Path
 from statistics import median
 
+from benchmarks.conditions import note
 from benchmarks.load.wire import connect
+from benchmarks.systems.base import Route
 from benchmarks.systems.processes import Child
 from tests.helpers.servers import RedisServer
 
+_HOST_DELAY_SECONDS = 0.00025
 _PR_SET_TIMERSLACK = 29
 _CHUNK_BYTES = 256 * 1024
 _PING_COUNT = 300
@@ -37,6 +41,14 @@ class RelayProcess(Child):
         if not (answer := self.process.stdout.readline()):
             raise self.fail("it ended")
         return int(answer)
+
+
+@contextmanager
+def across_hosts(directory: Path) -> Iterator[Route]:
+    """Run a relay with the delay that the manual calls "across hosts"."""
+    with closing(RelayProcess(_HOST_DELAY_SECONDS, directory / "relay.log")) as relay:
+        note("delay of a link", f"{added_seconds(relay) * 1e3:.2f} ms")
+        yield relay.route
 
 
 def added_seconds(relay: RelayProcess) -> float:

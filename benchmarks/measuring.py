@@ -18,7 +18,7 @@ _NANO = 1e9
 class Job(Struct, frozen=True):
     """The task of one load process: keep `outstanding` commands in flight for `seconds`."""
 
-    # "log", "put", "decree" or "lock".
+    # "log", "put", "decree" or "lock". benchmarks/calls has its own loads and styles.
     load: str
     outstanding: int
     seconds: float
@@ -30,6 +30,8 @@ class Job(Struct, frozen=True):
     prefix: str = ""
     # The number of clients in this process, for in-process systems.
     clients: int = 1
+    # Random arrivals a second, instead of a closed loop. Only the loads of benchmarks/calls support them.
+    rate: int = 0
 
 
 class Sample(Struct, frozen=True):
@@ -53,6 +55,8 @@ class Measured(Struct, frozen=True):
     histogram: dict[int, int]
     # The busiest load process's share of a core.
     load_cpu: float
+    # The CPU time of all load processes for one command.
+    load_seconds_each: float
     # CPU seconds of each process by kind, the busiest first, over `wall_seconds` and `total` commands.
     cpu_seconds: dict[str, list[float]]
     wall_seconds: float
@@ -99,6 +103,7 @@ def merge(
         per_second=max(rates) if same_work else sum(rates),
         histogram=dict(counts),
         load_cpu=max(sample.cpu_seconds / sample.seconds for sample in samples),
+        load_seconds_each=sum(sample.cpu_seconds for sample in samples) / max(counts.total(), 1),
         cpu_seconds=cpu_seconds,
         wall_seconds=wall_seconds,
         total=max(sample.total for sample in samples) if same_work else sum(sample.total for sample in samples),

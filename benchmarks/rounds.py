@@ -6,6 +6,7 @@ from contextlib import ExitStack, contextmanager
 
 from msgspec import Struct, structs
 
+from benchmarks.conditions import note
 from benchmarks.measuring import Job, Measured, Summary, summarise
 from benchmarks.systems.base import System, measure
 
@@ -55,6 +56,15 @@ def run_rounds(
             job = structs.replace(case.job, prefix=secrets.token_hex(4))
             rounds.append(measure(by_name[case.system], job, case.clients))
     return [Result(case, summarise(rounds), rounds) for case, rounds in zip(cases, found, strict=True)]
+
+
+def measure_cases(systems: Sequence[System], cases: Sequence[Case], round_count: int) -> dict[Case, list[Measured]]:
+    """Start the systems, and return the rounds of each case. Equal cases share their rounds."""
+    with opened(systems):
+        for system in systems:
+            note(system.name, ", ".join(system.about().values()))
+        results = run_rounds(systems, list(dict.fromkeys(cases)), round_count, lambda progress: None)
+    return {result.case: result.rounds for result in results}
 
 
 def describe(case: Case) -> str:

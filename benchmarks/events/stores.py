@@ -3,7 +3,7 @@
 import os
 import shutil
 import subprocess
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol
@@ -42,8 +42,8 @@ class EventStore(Protocol):
     name: str
     about: str
 
-    def append(self, streams: Sequence[str], version: int, value: Any) -> None:
-        """Add this version to each of the streams. Fail if it exists."""
+    def append(self, values: Mapping[str, Any], version: int) -> None:
+        """Add this version to each stream, with its value. Fail if it exists."""
 
     def load(self, stream: str) -> Iterable[Event]:
         """Return the events of one stream."""
@@ -56,9 +56,9 @@ class _RedpaxosStore:
         self._client = client
         self.about = about
 
-    def append(self, streams: Sequence[str], version: int, value: Any) -> None:
-        values = {stream: [value] for stream in streams}
-        self._client.append_to_streams(values, if_versions=dict.fromkeys(streams, version - 1))
+    def append(self, values: Mapping[str, Any], version: int) -> None:
+        lists = {stream: [value] for stream, value in values.items()}
+        self._client.append_to_streams(lists, if_versions=dict.fromkeys(values, version - 1))
 
     def load(self, stream: str) -> Iterable[Event]:
         return ((entry.stream, entry.version, entry.value) for entry in self._client.stream(stream).read())
@@ -70,9 +70,11 @@ class _PostgresStore:
         self.name = f"PostgreSQL {connection.info.server_version // 10_000}"
         self.about = about
 
-    def append(self, streams: Sequence[str], version: int, value: Any) -> None:
-        statement = "INSERT INTO event (stream, version, value) SELECT unnest(%s::text[]), %s, %s::json"
-        self._execute(statement, [list(streams), version, msgspec.json.encode(value).decode()])
+    def append(self, values: Mapping[str, Any], version: int) -> None:
+        statement = "INSERT INTO event (stream, version, value) SELECT unnest(%s::text[]), %s, unnest(%s::text[])::json"
+        self._execute(
+            statement, [list(values), version, [msgspec.json.encode(each).decode() for each in values.values()]]
+        )
 
     def load(self, stream: str) -> Iterable[Event]:
         query = "SELECT stream, version, value FROM event WHERE stream = %s ORDER BY version"

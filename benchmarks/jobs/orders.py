@@ -1,24 +1,23 @@
 """Publish numbered orders, and check that a worker handles each of them once."""
 
-import json
 import mmap
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import NamedTuple
 
-from benchmarks.documents import order_document
+from benchmarks.documents import varied_orders
 from benchmarks.jobs.systems import JobSystem, Order
 from benchmarks.jobs.workers import CALLS_VARIABLE, SLOT, URL_VARIABLE, map_slots, offset_of
 from benchmarks.systems.processes import IN_CHECKOUT, Child, ProcessError, retry
 
-# The contents of orders of 70 bytes, 1 KiB and 4 KiB. An order's number and time take the other 45 bytes.
-SMALL: Order = {"item": "tea", "quantity": 2}
-USUAL: Order = json.loads(order_document(1024 - 45))
-LARGE: Order = json.loads(order_document(4096 - 45))
+# The sizes of the contents of orders of 70 bytes, 1 KiB and 4 KiB. An order's number and time take the other 45 bytes.
+SMALL_BYTES = 70 - 45
+USUAL_BYTES = 1024 - 45
+LARGE_BYTES = 4096 - 45
 
 _PIPELINE_COUNT = 1000
 # Publishers to redpaxos and JetStream await no answer, and both systems drop what overflows their buffers.
@@ -45,6 +44,7 @@ class Orders:
         self._file = directory / "calls"
         self._file.write_bytes(bytes(capacity * SLOT.size))
         self._slots = map_slots(self._file)
+        self._usual = varied_orders(USUAL_BYTES)
         self._sent_count = 0
         self.handled_count = 0
 
@@ -63,15 +63,15 @@ class Orders:
     def store(self, count: int) -> None:
         """Publish the next orders while no worker runs, and wait until they are stored."""
         for first in range(0, count, _PIPELINE_COUNT):
-            self._publish(min(_PIPELINE_COUNT, count - first), USUAL)
+            self._publish(min(_PIPELINE_COUNT, count - first), self._usual)
             retry(lambda: self._system.has_stored(self._sent_count), "all published orders are stored")
 
-    def handle(self, count: int, worker: Child, content: Order = USUAL) -> list[Call]:
+    def handle(self, count: int, worker: Child, contents: Sequence[Order] = ()) -> list[Call]:
         """Publish the next orders as fast as the window allows, and return their calls."""
         for first in range(0, count, _PIPELINE_COUNT):
             if first >= _WINDOW_COUNT:
                 self._await_call(self._sent_count - _WINDOW_COUNT, worker)
-            self._publish(min(_PIPELINE_COUNT, count - first), content)
+            self._publish(min(_PIPELINE_COUNT, count - first), contents or self._usual)
         return self.await_calls(worker)
 
     def await_calls(self, worker: Child) -> list[Call]:
@@ -83,9 +83,9 @@ class Orders:
         self.handled_count = self._sent_count
         return take_calls(numbers, self._slots)
 
-    def _publish(self, count: int, content: Order) -> None:
-        order = content | {"sent_at": time.monotonic()}
-        self._system.publish([order | {"number": self._sent_count + each} for each in range(count)])
+    def _publish(self, count: int, contents: Sequence[Order]) -> None:
+        numbers = range(self._sent_count, self._sent_count + count)
+        self._system.publish([order_of(number, contents) for number in numbers])
         self._sent_count += count
 
     def _await_call(self, number: int, worker: Child) -> None:
@@ -95,6 +95,11 @@ class Orders:
             if time.monotonic() > deadline:
                 raise worker.fail(f"it has not handled order {number}")
             time.sleep(_POLL_SECONDS)
+
+
+def order_of(number: int, contents: Sequence[Order]) -> Order:
+    """Return the order with this number, as sent now."""
+    return contents[number % len(contents)] | {"number": number, "sent_at": time.monotonic()}
 
 
 @contextmanager

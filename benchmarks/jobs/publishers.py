@@ -19,8 +19,9 @@ from msgspec.json import encode
 import redpaxos
 import redpaxos.asyncio
 from benchmarks.conditions import require_modules
+from benchmarks.documents import note_compression, varied_orders
 from benchmarks.jobs import systems
-from benchmarks.jobs.orders import USUAL
+from benchmarks.jobs.orders import USUAL_BYTES, order_of
 from benchmarks.jobs.systems import JobSystem, Order, id_of, proposal_of, stream_of, subject_of
 from benchmarks.report import markdown, ratio, rounded
 from benchmarks.systems.processes import retry
@@ -48,6 +49,7 @@ class _Supply:
         self._system = system
         self._seconds = seconds
         self._numbers = itertools.count()
+        self._contents = varied_orders(USUAL_BYTES)
         self._end = 0.0
         self._taken: list[int] = []
 
@@ -75,12 +77,13 @@ class _Supply:
     def _take(self) -> Order:
         number = next(self._numbers)
         self._taken.append(number)
-        return USUAL | {"number": number, "sent_at": time.monotonic()}
+        return order_of(number, self._contents)
 
 
 def compare_publishers(round_count: int, seconds: float) -> Iterator[str]:
     """Yield the manual's tables of rates and ratios."""
     require_modules("nats")
+    note_compression("1 KiB", varied_orders(USUAL_BYTES))
 
     def measure(system: JobSystem) -> dict[str, float]:
         rates = _jetstream_rates if system.url.startswith("nats:") else _redpaxos_rates

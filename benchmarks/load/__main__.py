@@ -20,6 +20,14 @@ def make_load(kind: str, arguments: list[str]) -> Load:
             from benchmarks.load.redlock_load import RedlockLoad
 
             return RedlockLoad(*arguments)
+        case "calls":
+            from benchmarks.calls.ours import CallsLoad
+
+            return CallsLoad(*arguments)
+        case "jetstream-calls":
+            from benchmarks.calls.jetstream import JetStreamLoad
+
+            return JetStreamLoad(*arguments)
         case _:
             raise SystemExit(f"no load of kind {kind!r}")
 

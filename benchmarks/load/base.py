@@ -40,6 +40,7 @@ class Window:
     """The measurement window of a job. Earlier responses are warm-up, and later ones are not counted."""
 
     def __init__(self, job: Job, now: float) -> None:
+        self.opened_at = now
         # More outstanding commands need a longer warm-up. etcd_load/main.go uses the same formula.
         self.begin = now + min(0.2, 0.2 * job.seconds) + job.outstanding / 2000
         self.end = self.begin + job.seconds
@@ -51,3 +52,9 @@ class Window:
         self.total += 1
         if self.begin <= now < self.end:
             self.latencies.append(now - sent_at)
+
+    def served(self, due_at: float, now: float) -> None:
+        """Record the response to a random arrival. It counts however late it is."""
+        self.total += 1
+        if due_at >= self.begin:
+            self.latencies.append(now - due_at)

@@ -1,7 +1,6 @@
 """Give redpaxos and a peer the same load in interleaved rounds, on one host and over delayed links."""
 
 from collections.abc import Iterator
-from contextlib import closing
 from pathlib import Path
 from statistics import median
 from tempfile import TemporaryDirectory
@@ -9,11 +8,11 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from benchmarks.conditions import note, require_modules
-from benchmarks.links import RelayProcess, added_seconds
+from benchmarks.conditions import require_modules
+from benchmarks.links import across_hosts
 from benchmarks.measuring import Job
 from benchmarks.report import markdown, ratio, rounded
-from benchmarks.rounds import Case, opened, run_rounds
+from benchmarks.rounds import Case, measure_cases
 from benchmarks.systems.base import System, direct
 from benchmarks.systems.etcd import EtcdCluster
 from benchmarks.systems.redlock import RedlockServers
@@ -21,7 +20,6 @@ from benchmarks.systems.redpaxos_cluster import RedpaxosCluster
 
 HEADINGS = ("operation", "layout", "ops/s", "peer", "its ops/s", "ratio")
 
-_DELAY_SECONDS = 0.00025
 _FAR, _NEAR, _LOCAL = "across hosts", "leader beside Redis", "one host"
 
 
@@ -38,17 +36,16 @@ def compare_peers(round_count: int, seconds: float) -> Iterator[str]:
     put = Job("put", 1, seconds, style="client")
     with TemporaryDirectory(prefix="redpaxos-bench-") as temporary:
         root = Path(temporary)
-        with closing(RelayProcess(_DELAY_SECONDS, root / "relay.log")) as relay:
-            note("delay of a link", f"{added_seconds(relay) * 1e3:.2f} ms")
-            etcd = EtcdCluster(root / "far-etcd", relay.route)
-            redlock = RedlockServers(root / "redlock", relay.route)
+        with across_hosts(root) as route:
+            etcd = EtcdCluster(root / "far-etcd", route)
+            redlock = RedlockServers(root / "redlock", route)
             rows = [
                 _Row("lock and release", _FAR, redlock.name, structs.replace(put, load="lock")),
                 _Row("one put", _FAR, etcd.name, put),
                 _Row("one put", _NEAR, etcd.name, put),
             ]
-            far = RedpaxosCluster(root / "far", route=relay.route, client_count=1, name=_FAR)
-            near = RedpaxosCluster(root / "near", route=relay.route, client_count=1, name=_NEAR, is_leader_near=True)
+            far = RedpaxosCluster(root / "far", route=route, client_count=1, name=_FAR)
+            near = RedpaxosCluster(root / "near", route=route, client_count=1, name=_NEAR, is_leader_near=True)
             cells = _measure([far, near, etcd, redlock], rows, round_count)
         etcd = EtcdCluster(root / "local-etcd", direct)
         rows = [
@@ -62,12 +59,9 @@ def compare_peers(round_count: int, seconds: float) -> Iterator[str]:
 
 def _measure(systems: list[System], rows: list[_Row], round_count: int) -> list[list[str]]:
     """Return the cells of these rows. Rows with the same peer and job share the peer's rounds."""
-    cases = list(dict.fromkeys(Case(name, row.job) for row in rows for name in (row.layout, row.peer)))
-    with opened(systems):
-        for system in systems:
-            note(system.name, ", ".join(system.about().values()))
-        results = run_rounds(systems, cases, round_count, lambda progress: None)
-    rates = {result.case: [each.per_second for each in result.rounds] for result in results}
+    cases = [Case(name, row.job) for row in rows for name in (row.layout, row.peer)]
+    found = measure_cases(systems, cases, round_count)
+    rates = {case: [each.per_second for each in rounds] for case, rounds in found.items()}
     return [
         compared(row.operation, row.layout, rates[Case(row.layout, row.job)], row.peer, rates[Case(row.peer, row.job)])
         for row in rows

@@ -3,16 +3,21 @@
 import json
 import socket
 import subprocess
+from collections.abc import Mapping, Sequence
+from importlib.metadata import version
 from pathlib import Path
 from typing import Any
 
 from benchmarks.conditions import PEER_PROGRAMS, require_programs
 from benchmarks.load.wire import open_connection, receive
-from benchmarks.systems.processes import Child, free_ports, retry
+from benchmarks.report import short_version
+from benchmarks.systems.processes import Child, LoadProcess, free_ports, python_load, retry
 
 NATS_PROGRAM = PEER_PROGRAMS / "nats" / "bin" / "nats-server"
 _NAMES = ("s1", "s2", "s3")
-_STREAM = {"name": "LOG", "subjects": ["customer.*"], "num_replicas": 3, "storage": "file"}
+_LOG = {"name": "LOG", "subjects": ["customer.*"]}
+_SCHEDULES = {"name": "SCHEDULES", "subjects": ["schedule.*", "due.*"], "allow_msg_schedules": True}
+_BUCKET = {"name": "KV_customers", "subjects": ["$KV.customers.>"], "max_msgs_per_subject": 1, "discard": "new"}
 # While the servers elect a leader, a request may get no response.
 _REQUEST_SECONDS = 0.5
 
@@ -33,12 +38,12 @@ class JetStreamCluster:
         self._options = {"sync_interval": "always"} if is_synced else {}
         self._servers: list[Child] = []
         self._ports: dict[str, int] = {}
-        self._leader = _NAMES[0]
+        self._leaders = {"LOG": _NAMES[0]}
 
     @property
     def url(self) -> str:
-        """The URL of the stream's leader."""
-        return f"nats://127.0.0.1:{self._ports[self._leader]}"
+        """The URL of the log's leader."""
+        return self._url_of("LOG")
 
     @property
     def pids(self) -> list[int]:
@@ -61,9 +66,16 @@ class JetStreamCluster:
             file = self._directory / f"{name}.conf"
             file.write_text(json.dumps(settings, indent=2))
             self._servers.append(Child([str(NATS_PROGRAM), "-c", str(file)], self._directory / f"{name}.log"))
-        retry(lambda: "config" in self._request("$JS.API.STREAM.CREATE.LOG", _STREAM), "JetStream creates a stream")
+        self.add_stream(_LOG)
         retry(lambda: "seq" in self._request("customer.first", "first"), "JetStream stores a message")
-        self._stream_info()
+
+    def add_stream(self, config: dict[str, Any]) -> str:
+        """Create a stream with three replicas on disk, and return the URL of its leader."""
+        name = config["name"]
+        body = config | {"num_replicas": 3, "storage": "file"}
+        retry(lambda: "config" in self._request(f"$JS.API.STREAM.CREATE.{name}", body), "JetStream creates a stream")
+        self._stream_info(name)
+        return self._url_of(name)
 
     def close(self) -> None:
         """Stop the servers."""
@@ -72,7 +84,7 @@ class JetStreamCluster:
 
     def entry_count(self) -> int:
         """Return the number of messages in the stream."""
-        return int(self._stream_info()["state"]["messages"])
+        return int(self._stream_info("LOG")["state"]["messages"])
 
     def add_consumer(self, name: str) -> None:
         """Create a durable pull consumer of the messages from now on.
@@ -84,15 +96,18 @@ class JetStreamCluster:
         body = {"stream_name": "LOG", "config": config}
         retry(lambda: "config" in self._request(subject, body), "JetStream creates a consumer")
 
-    def _stream_info(self) -> dict[str, Any]:
-        """Return the state of the stream, and use its leader from now on."""
+    def _url_of(self, stream: str) -> str:
+        return f"nats://127.0.0.1:{self._ports[self._leaders[stream]]}"
+
+    def _stream_info(self, stream: str) -> dict[str, Any]:
+        """Return the state of a stream, and use its leader from now on."""
 
         def ask() -> dict[str, Any] | None:
-            info = self._request("$JS.API.STREAM.INFO.LOG", {})
+            info = self._request(f"$JS.API.STREAM.INFO.{stream}", {})
             return info if info.get("cluster", {}).get("leader") else None
 
         info = retry(ask, "the stream has a leader")
-        self._leader = info["cluster"]["leader"]
+        self._leaders[stream] = info["cluster"]["leader"]
         return info
 
     def _request(self, subject: str, body: object) -> dict[str, Any]:
@@ -120,3 +135,40 @@ class JetStreamCluster:
             connection.close()
             raise
         return connection
+
+
+class JetStreamCalls:
+    """Servers that sync each write, with load generators that make single calls with values of these sizes."""
+
+    def __init__(self, directory: Path, sizes: Sequence[int], client_count: int) -> None:
+        self._cluster = JetStreamCluster(directory, is_synced=True)
+        self.name = f"JetStream {short_version(self._cluster.version)}, synced"
+        self._log = directory / "load.log"
+        self._sizes = ",".join(map(str, sizes))
+        self._client_count = client_count
+        self._loads: list[LoadProcess] = []
+
+    def open(self) -> None:
+        """Start the servers, create the streams, and start the load generators."""
+        self._cluster.open()
+        urls = [self._cluster.url, *map(self._cluster.add_stream, (_SCHEDULES, _BUCKET))]
+        for _ in range(self._client_count):
+            self._loads.append(python_load(self._log, "jetstream-calls", *urls, self._sizes))
+
+    def close(self) -> None:
+        """Stop the load generators and the servers."""
+        for load in self._loads:
+            load.close()
+        self._cluster.close()
+
+    def processes(self) -> Mapping[str, Sequence[int]]:
+        """Return the servers' process ids."""
+        return {"servers": self._cluster.pids}
+
+    def loads(self) -> Sequence[LoadProcess]:
+        """Return one load generator per client."""
+        return self._loads
+
+    def about(self) -> Mapping[str, str]:
+        """Return the versions."""
+        return {"server": f"nats-server {self._cluster.version}", "client": f"nats-py {version('nats-py')}"}

@@ -8,6 +8,8 @@ import sys
 import time
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
+from tempfile import mkdtemp
+from typing import NamedTuple
 
 import msgspec
 
@@ -15,7 +17,8 @@ from benchmarks.measuring import Job, Sample
 from redpaxos.cli.demo.redis_server import die_with, end_child
 from tests.helpers.servers import free_port
 
-IN_CHECKOUT = ("env", f"--chdir={Path(__file__).parents[2]}")
+_BENCHMARKS = Path(__file__).parents[1]
+IN_CHECKOUT = ("env", f"--chdir={_BENCHMARKS.parent}")
 """The command prefix that runs this checkout's code. `python -m` searches its working directory first."""
 _READY_SECONDS = 20.0
 _RETRY_SECONDS = 0.02
@@ -25,6 +28,17 @@ _STOP_SECONDS = 3.0
 
 class ProcessError(Exception):
     """A process failed to start, did not respond, or exited."""
+
+
+class Checkout(NamedTuple):
+    """A copy of the project, and the Python that runs it."""
+
+    name: str
+    root: Path
+    python: str
+
+
+THIS_CHECKOUT = Checkout("this checkout", _BENCHMARKS.parent, sys.executable)
 
 
 class Child:
@@ -127,9 +141,13 @@ class LoadProcess:
         return line
 
 
-def python_load(log: Path, *arguments: str) -> LoadProcess:
-    """Start one of this package's load generators."""
-    return LoadProcess([*IN_CHECKOUT, sys.executable, "-m", "benchmarks.load", *arguments], log)
+def python_load(log: Path, *arguments: str, checkout: Checkout = THIS_CHECKOUT) -> LoadProcess:
+    """Start one of this package's load generators, with the redpaxos of a checkout."""
+    # The working directory supplies only this package, and hides the checkout's own version of it.
+    directory = Path(mkdtemp(dir=log.parent))
+    (directory / _BENCHMARKS.name).symlink_to(_BENCHMARKS)
+    prefix = ["env", f"--chdir={directory}", f"PYTHONPATH={checkout.root}"]
+    return LoadProcess([*prefix, checkout.python, "-m", "benchmarks.load", *arguments], log)
 
 
 def retry[T](attempt: Callable[[], T | None], what: str) -> T:

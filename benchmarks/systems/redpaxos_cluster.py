@@ -4,7 +4,7 @@ from collections.abc import Mapping, Sequence
 from pathlib import Path
 
 from benchmarks.systems.base import Route, direct
-from benchmarks.systems.processes import IN_CHECKOUT, LoadProcess, ProcessError, python_load
+from benchmarks.systems.processes import THIS_CHECKOUT, Checkout, LoadProcess, ProcessError, python_load
 from redpaxos.admin.health import Health
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError
@@ -34,6 +34,8 @@ class RedpaxosCluster:
     With `is_leader_near`, the leader reaches Redis directly, and only the other nodes and the loads follow the route.
 
     With the `layout` ACTORS, six `redpaxos actor run` processes replace the nodes.
+
+    `load` is the kind of the load generators, and their arguments after the URL and the cluster.
     """
 
     def __init__(
@@ -46,11 +48,15 @@ class RedpaxosCluster:
         server_count: int = 1,
         name: str = "",
         layout: str = NODES,
+        checkout: Checkout = THIS_CHECKOUT,
+        load: Sequence[str] = ("socket",),
     ) -> None:
         self.name = name or f"redpaxos, {'Unix socket' if route is None else 'TCP'}"
         self._directory = directory.absolute()
         self._is_leader_near = is_leader_near
         self._client_count = client_count
+        self._checkout = checkout
+        self._load = load
         self._servers = [RedisServer() for _ in range(server_count)]
         self.url = " ".join(url_of(server, route) for server in self._servers)
         self._nodes = Cluster(
@@ -58,10 +64,11 @@ class RedpaxosCluster:
             self._directory,
             name=CLUSTER,
             url=self.url,
-            inside=lambda node: IN_CHECKOUT,
+            inside=lambda node: ("env", f"--chdir={checkout.root}"),
             forks=False,
             layout=layout,
         )
+        self._nodes.python = checkout.python
         self._release = 0
         self._loads: list[LoadProcess] = []
 
@@ -82,8 +89,10 @@ class RedpaxosCluster:
                 eventually(lambda: client.transfer_lead(_NEAR_NODE))
             eventually(lambda: self._is_settled(Health(client.status())))
             self._release = Health(client.status()).release
+        kind, *arguments = self._load
         for _ in range(self._client_count):
-            self._loads.append(python_load(self._directory / "load.log", "socket", self.url, CLUSTER))
+            log = self._directory / "load.log"
+            self._loads.append(python_load(log, kind, self.url, CLUSTER, *arguments, checkout=self._checkout))
 
     def _start_nodes(self) -> None:
         for node in self._nodes.roles:
@@ -128,6 +137,30 @@ class RedpaxosCluster:
             "storage": "journal, fdatasync",
             "release": f"release {self._release}",
         }
+
+
+def calling_clusters(
+    directory: Path,
+    checkouts: Sequence[Checkout],
+    layout: str,
+    route: Route,
+    *,
+    sizes: Sequence[int],
+    client_count: int,
+) -> list[RedpaxosCluster]:
+    """Return a cluster of each checkout, whose load generators make single calls with values of these sizes."""
+    return [
+        RedpaxosCluster(
+            directory / f"cluster-{number}",
+            route=route,
+            client_count=client_count,
+            name=checkout.name,
+            layout=layout,
+            checkout=checkout,
+            load=("calls", ",".join(map(str, sizes))),
+        )
+        for number, checkout in enumerate(checkouts)
+    ]
 
 
 class InProcessCluster:
