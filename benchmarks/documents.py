@@ -1,6 +1,7 @@
 """Values like those that applications log. They vary, because one repeated text would flatter compression."""
 
 import json
+import os
 from base64 import b64encode
 from collections.abc import Iterator, Sequence
 from compression import zstd
@@ -44,9 +45,10 @@ def random_orders(size_bytes: int) -> Sequence[Document]:
     return [{"note": b64encode(random.randbytes(length))[:length].decode()} for _ in range(_pool_count(size_bytes))]
 
 
-def varied_texts(size_bytes: int, seed: int = 0) -> Iterator[bytes]:
-    """Return an endless supply of varied orders as JSON. Several threads may take from it."""
-    return cycle([_encode(order) for order in varied_orders(size_bytes, seed)])
+@cache
+def varied_texts(size_bytes: int) -> Iterator[bytes]:
+    """Return this process's endless supply of varied orders as JSON. Several threads may take from it."""
+    return cycle([_encode(order) for order in varied_orders(size_bytes, os.getpid())])
 
 
 def note_compression(name: str, documents: Sequence[Document]) -> None:

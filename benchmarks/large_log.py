@@ -16,6 +16,7 @@ from uuid import uuid4
 
 import click
 
+from benchmarks.documents import Document, note_compression, varied_orders
 from benchmarks.load.steady import steady_publisher
 from benchmarks.load.wire import Wire
 from benchmarks.report import rounded
@@ -23,7 +24,8 @@ from redpaxos.client import Client
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.servers import RedisServer
 
-_VALUE = "v" * 1000
+# With its number, a value has 1 KB.
+_CONTENT_BYTES = 985
 # The size of an event in a slot, with its id and stream.
 _EVENT_BYTES = 1100
 _STREAM_LENGTH = 20
@@ -39,22 +41,28 @@ def _fill(cluster: Cluster, event_count: int, per_slot: int) -> None:
     with closing(Wire(cluster.url, f"redpaxos:{cluster.name}:chosen")) as wire:
         for first in range(0, event_count, _BURST_COUNT):
             numbers = range(first, min(first + _BURST_COUNT, event_count))
-            _publish(wire, cluster.name, {str(uuid4()): f"order/{number % stream_count}" for number in numbers})
+            events = {str(uuid4()): {"stream": f"order/{n % stream_count}", "value": _value_of(n)} for n in numbers}
+            _publish(wire, cluster.name, events)
     for node in cluster.members:
         cluster.terminate(node)
     cluster.configure()
     cluster.start()
 
 
-def _publish(wire: Wire, cluster: str, streams_by_id: dict[str, str]) -> None:
+def _value_of(number: int) -> Document:
+    orders = varied_orders(_CONTENT_BYTES)
+    return orders[number % len(orders)] | {"number": number}
+
+
+def _publish(wire: Wire, cluster: str, events_by_id: dict[str, Document]) -> None:
     """Publish these events, and repeat each until it is announced."""
     for _ in range(10):
-        events = ({"id": name, "stream": stream, "value": _VALUE} for name, stream in streams_by_id.items())
+        events = ({"id": name} | event for name, event in events_by_id.items())
         wire.send((f"redpaxos:{cluster}:propose", json.dumps(event).encode()) for event in events)
         while frames := wire.receive(10):
             for _, payload in frames:
-                streams_by_id.pop(json.loads(payload)["id"], None)
-            if not streams_by_id:
+                events_by_id.pop(json.loads(payload)["id"], None)
+            if not events_by_id:
                 return
     raise click.ClickException("the cluster does not commit the events")
 
@@ -84,7 +92,8 @@ def _await_copy(client: Client, node: str) -> None:
 
 def _require_events(client: Client, node: str, event_count: int) -> None:
     entries = client.log(node=node, timeout=60)
-    found_count = sum(not entry.is_erased and entry.value == _VALUE for entry in entries)
+    values = (entry.value for entry in entries if not entry.is_erased)
+    found_count = sum(isinstance(value, dict) and value == _value_of(value["number"]) for value in values)
     if found_count != event_count:
         raise click.ClickException(f"{node} has {found_count} events instead of {event_count}")
 
@@ -134,6 +143,7 @@ def _wipe(cluster: Cluster, event_count: int) -> None:
 @click.option("--per-slot", type=click.IntRange(1), default=10, show_default=True, help="The most events in a slot.")
 def main(events: int, per_slot: int) -> None:
     """Print a table in Markdown."""
+    note_compression("1 KB", varied_orders(_CONTENT_BYTES))
     with tempfile.TemporaryDirectory() as directory, closing(RedisServer()) as server:
         server.start()
         with Cluster(server, Path(directory), name="bench", forks=False) as cluster:

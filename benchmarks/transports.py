@@ -12,6 +12,8 @@ from statistics import median
 from typing import NamedTuple
 
 import redpaxos
+from benchmarks.documents import varied_texts
+from benchmarks.load.stencil import stencil
 from benchmarks.load.wire import command, open_connection, receive
 from benchmarks.report import markdown, ratio, rounded, short_version
 from benchmarks.systems.base import direct
@@ -23,7 +25,8 @@ from tests.helpers.nats_server import EXAMPLES, NatsServer
 
 _LOADS = {"one at a time": 1, "1,000 in flight": 1000}
 _BLANK_ID = b"#" * 36
-_PROPOSAL = b'{"id":"%b","value":"%b"}' % (_BLANK_ID, b"v" * 62)
+_BLANK_VALUE = b"=" * 64
+_PROPOSAL = b'{"id":"%b","value":%b}' % (_BLANK_ID, _BLANK_VALUE)
 _CHOSEN, _REJECTED, _PING = b'"revision":', b'"reason":', b"PING\r\n"
 # This many bytes of a chunk are searched again with the next one, because a marker may span both.
 _TAIL_BYTES = 32
@@ -35,7 +38,7 @@ class _Publisher(NamedTuple):
     server: str
     sending: socket.socket
     listening: socket.socket
-    template: bytes  # A request with a blank id.
+    template: bytes  # A request with a blank id and value.
 
 
 def compare_transports(round_count: int, seconds: float) -> Iterator[str]:
@@ -99,7 +102,7 @@ def _rate(publisher: _Publisher, count: int, seconds: float) -> float:
     while True:
         free_count = count - sent_count + chosen_count
         if free_count > 0 and time.monotonic() < began + seconds:
-            publisher.sending.sendall(_with_new_ids(publisher.template, free_count))
+            publisher.sending.sendall(_new_requests(publisher.template, free_count))
             sent_count += free_count
         if chosen_count >= sent_count:
             return sent_count / (time.monotonic() - began)
@@ -112,9 +115,9 @@ def _rate(publisher: _Publisher, count: int, seconds: float) -> float:
         tail = data[-_TAIL_BYTES:]
 
 
-def _with_new_ids(template: bytes, count: int) -> bytes:
-    """Return `count` copies of a request, each with a random id."""
-    before, after = template.split(_BLANK_ID)
+def _new_requests(template: bytes, count: int) -> bytes:
+    """Return `count` copies of a request, each with a random id and its own value."""
+    blank = stencil(template, [_BLANK_ID, _BLANK_VALUE])
     random_bytes = len(_BLANK_ID) // 2
     ids = os.urandom(random_bytes * count).hex(" ", random_bytes).encode().split()
-    return before + (after + before).join(ids) + after
+    return b"".join([blank % fields for fields in zip(ids, varied_texts(len(_BLANK_VALUE)), strict=False)])

@@ -22,6 +22,7 @@ from uuid import UUID
 
 import click
 
+from benchmarks.documents import varied_orders
 from benchmarks.load.wire import Wire
 from benchmarks.report import markdown
 from redpaxos.admin.report import read_reports
@@ -54,6 +55,7 @@ _RETRY_SECONDS = 3.0
 _PATIENCE_SECONDS = 300.0
 
 _NAME_COUNT = 10_000
+_DETAILS_BYTES = 132
 _BAD_EVERY = 2000
 _BURST_COUNT = 500
 # The publisher waits while this many orders are not handled, because retention cannot bound a backlog.
@@ -177,7 +179,12 @@ class _Queue:
         self._outcomes.close()
 
     def _order(self, number: int) -> dict[str, object]:
-        value = {"dish" if _is_bad(number) else "item": "tea", "number": number, "address": "x" * 130}
+        details = varied_orders(_DETAILS_BYTES)
+        value = {
+            "dish" if _is_bad(number) else "item": "tea",
+            "number": number,
+            "details": details[number % len(details)],
+        }
         return {"id": str(UUID(int=number)), "stream": f"order/{number % self._name_count}", "value": value}
 
 

@@ -7,6 +7,7 @@ command has an id, so a retried command is executed only once.
 import itertools
 import secrets
 from collections import Counter
+from collections.abc import Iterator
 
 from benchmarks.load.base import Window
 from benchmarks.measuring import Job, Sample, histogram
@@ -67,7 +68,7 @@ class Participant:
 class ClosedLoop:
     """Runs one job. Like a client, it sends commands to the leader, and decrees to the owner of first ballots."""
 
-    def __init__(self, participant: Participant, job: Job, window: Window) -> None:
+    def __init__(self, participant: Participant, job: Job, window: Window, values: Iterator[bytes]) -> None:
         self._participant = participant
         self._job = job
         # The target of commands, once its incarnation is known; empty until a leader is known.
@@ -77,7 +78,7 @@ class ClosedLoop:
         self._incarnations: dict[str, int] = {}
         self._attempts = itertools.count(secrets.randbits(48))
         self._window = window
-        self._value = b'"%s"' % (b"v" * (job.value_bytes - 2))
+        self._values = values
         self._number = 0
         # The first send time, last send time, group and command, by id.
         self._sent: dict[str, tuple[float, float, str, Command]] = {}
@@ -132,7 +133,7 @@ class ClosedLoop:
         command_id = f"{self._job.prefix}-{self._participant.name}-{self._number}"
         group = LOG if self._job.load == "log" else decree_group(f"{self._job.prefix}-{self._number}")
         self._number += 1
-        command = Command(command_id, self._value)
+        command = Command(command_id, next(self._values))
         self._sent[command_id] = (now, now, group, command)
         return group, command
 

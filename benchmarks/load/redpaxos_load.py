@@ -2,11 +2,12 @@
 
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 
 from msgspec import Raw
 
+from benchmarks.documents import varied_texts
 from benchmarks.load.base import Window
 from benchmarks.load.closed_loop import ClosedLoop, Participant
 from benchmarks.load.cpu import CpuClock, watch
@@ -35,8 +36,9 @@ class SocketLoad:
         """Run a job, sending one new command for each response."""
         if job.style == "client":
             return run_threads(self._shared_client(), job)
+        values = varied_texts(job.value_bytes)
         window = Window(job, time.perf_counter())
-        loop = make_loop(self._participant, job, window)
+        loop = make_loop(self._participant, job, window, values)
         cpu = CpuClock(window)
         self._wire.send(loop.refill(time.perf_counter()))
         while not ((now := time.perf_counter()) >= window.end and (loop.is_done or now >= window.end + _DRAIN_SECONDS)):
@@ -73,10 +75,11 @@ class TransportLoad:
 
     def run(self, job: Job) -> Sample:
         """Start the loop, and retry overdue commands until the job ends."""
+        values = varied_texts(job.value_bytes)
         window = Window(job, time.perf_counter())
         cpu = CpuClock(window)
         with self._lock:
-            loop = self._loop = make_loop(self._participant, job, window)
+            loop = self._loop = make_loop(self._participant, job, window, values)
         while (now := time.perf_counter()) < window.end or (not loop.is_done and now < window.end + _DRAIN_SECONDS):
             cpu.sample(now)
             with self._lock:
@@ -103,16 +106,16 @@ class TransportLoad:
             self._transport.publish(target, frame)
 
 
-def make_loop(participant: Participant, job: Job, window: Window) -> ClosedLoop | SessionLoop:
+def make_loop(participant: Participant, job: Job, window: Window, values: Iterator[bytes]) -> ClosedLoop | SessionLoop:
     """Return the loop that implements a job."""
-    return SessionLoop(participant, job, window) if job.load == "put" else ClosedLoop(participant, job, window)
+    return (SessionLoop if job.load == "put" else ClosedLoop)(participant, job, window, values)
 
 
 def run_threads(client: Client, job: Job) -> Sample:
     """Run one thread per outstanding command, which calls put(), propose() or decide(), or cycles a lock."""
+    values = varied_texts(job.value_bytes)
     window = Window(job, time.perf_counter())
     cpu = CpuClock(window)
-    value = Raw(b'"%s"' % (b"v" * (job.value_bytes - 2)))
 
     def work(thread: int) -> None:
         number = 0
@@ -120,14 +123,14 @@ def run_threads(client: Client, job: Job) -> Sample:
             name = f"{job.prefix}-{thread}-{number}"
             number += 1
             if job.load == "log":
-                client.propose(value, id=f"{client.name}-{name}")
+                client.propose(Raw(next(values)), id=f"{client.name}-{name}")
             elif job.load == "put":
-                client.kv.put(name, b"v" * job.value_bytes)
+                client.kv.put(name, next(values))
             elif job.load == "lock":
                 with client.lock(f"{job.prefix}-{thread}"):
                     pass
             else:
-                client.decide(name, value)
+                client.decide(name, Raw(next(values)))
             window.answered(sent_at, time.perf_counter())
 
     with ThreadPoolExecutor(job.outstanding) as pool:

@@ -6,6 +6,7 @@ put keeps its number, so it is executed only once.
 
 import itertools
 import secrets
+from collections.abc import Iterator
 
 from benchmarks.load.base import Window
 from benchmarks.load.closed_loop import LOCATE_SECONDS, OVERDUE_SECONDS, Frame, Participant
@@ -26,11 +27,11 @@ _DIGITS = "#digits#"
 class SessionLoop:
     """Runs one job of puts against the leader."""
 
-    def __init__(self, participant: Participant, job: Job, window: Window) -> None:
+    def __init__(self, participant: Participant, job: Job, window: Window, values: Iterator[bytes]) -> None:
         self._participant = participant
         self._job = job
         self._window = window
-        self._put = stencil(encode(Put(f"{job.prefix}-{_DIGITS}", b"v" * job.value_bytes)), [_DIGITS.encode()])
+        self._values = values
         # The target of operations, once its incarnation is known; empty until a leader is known.
         self._leader = ""
         # The incarnation of each node's proposer, which every Call includes.
@@ -128,19 +129,20 @@ class SessionLoop:
         frame = self._stencil(channel)
         known = packed(first_unanswered)
         return [
-            (channel, frame % (packed(participant.number(channel)), packed(number), known, _digits(number)))
-            for number in numbers
+            (channel, frame % (packed(participant.number(channel)), packed(number), known, _digits(number), value))
+            for number, value in zip(numbers, self._values, strict=False)
         ]
 
     def _stencil(self, channel: str) -> bytes:
-        """Return the template of a frame with one operation, with placeholders for its numbers."""
+        """Return the template of a frame with one operation, with placeholders for its numbers and value."""
         leader = channel, self._incarnations[self._leader]
         if leader not in self._stencils:
             frame_number, number, first_unanswered = MARKS[:3]
-            put = self._put % _DIGITS.encode()
+            value = b"=" * self._job.value_bytes
+            put = encode(Put(f"{self._job.prefix}-{_DIGITS}", value))
             call = self._call(Operations(self._session, number, first_unanswered, KEY_VALUE, (put,)))
             example = self._participant.encode(channel, frame_number, LOG, call)
-            marks = [packed(frame_number), packed(number), packed(first_unanswered), _DIGITS.encode()]
+            marks = [packed(frame_number), packed(number), packed(first_unanswered), _DIGITS.encode(), value]
             self._stencils[leader] = stencil(example, marks)
         return self._stencils[leader]
 

@@ -53,6 +53,8 @@ ABILITIES: dict[str, Callable[[], bool]] = {
     # A source archive and a shallow clone lack the commit.
     "previous release": lambda: _succeeds("git", "-C", str(ROOT), "cat-file", "-e", COMMIT),
     "PostgreSQL": lambda: find_postgresql() is not None,
+    # benchmarks/peers/install.sh builds this last.
+    "the benchmarks' peers": (ROOT / "benchmarks/peers/build/etcd-load").exists,
     # The server in the wheel is built without it.
     "redis-server with TLS": lambda: b"SSL_CTX_new" in Path(find_server()).read_bytes(),
 }

@@ -1,13 +1,22 @@
 """The module for Dramatiq's worker."""
 
 import os
-from importlib import import_module
+from typing import Any
+
+import dramatiq
+import msgspec
+from dramatiq.brokers.redis import RedisBroker
 
 from benchmarks.jobs.workers import URL_VARIABLE, cook
 
 
+class _Encoder(dramatiq.JSONEncoder):
+    def decode(self, data: bytes) -> Any:
+        return msgspec.json.decode(data)
+
+
 def set_up() -> None:
-    """Create the broker and the task. Only benchmarks/peers/install.sh installs Dramatiq."""
-    dramatiq = import_module("dramatiq")
-    dramatiq.set_broker(import_module("dramatiq.brokers.redis").RedisBroker(url=os.environ[URL_VARIABLE]))
+    """Create the broker and the task."""
+    dramatiq.set_encoder(_Encoder())
+    dramatiq.set_broker(RedisBroker(url=os.environ[URL_VARIABLE]))
     dramatiq.actor(cook)
