@@ -239,7 +239,7 @@ MUTANTS = (
     Mutant(
         "a reader stops at the end of a node that is behind",
         "_End.note_confirmed",
-        "page.end_slot if isinstance(page, SlotsPage) else page.end_revision",
+        "page.end_slot",
         "0",
         "a read of the log has all that was chosen before it",
         END + "test_a_new_client_gets_everything_though_its_node_is_cut_off",
