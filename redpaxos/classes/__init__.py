@@ -4,7 +4,8 @@ The core knows them only through paxos/machines/class_port.py. Like paxos/, this
 
 wrapping      turns a user's class into a state machine for the core
 raised        reconstructs a method's exception for the caller
-replicated    the methods of a class, their execution on replicas before release 5, and the stub for a missing class
+replicated    the methods of a class, and their execution on replicas before release 5
+missing       the stub for a class that could not be loaded
 fields        encodes arguments and results, and the fields of a class before release 5
 passing       checks that arguments and results can be sent without losing data
 zones         preserves their time zones, which release 4 does not support

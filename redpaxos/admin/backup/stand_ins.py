@@ -11,7 +11,7 @@ from itertools import chain
 
 import msgspec
 
-from redpaxos.classes.replicated import MissingClass
+from redpaxos.classes.missing import MissingClass
 from redpaxos.classes.stored import OF_TABLES, StoredClass
 
 

@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from redpaxos.classes.replicated import missing_class
+from redpaxos.classes.missing import missing_class
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.effects import NOTHING, PROPOSERS, Send
 from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer, NotTransferring, ProposingPaused

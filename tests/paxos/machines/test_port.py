@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from redpaxos.classes.replicated import missing_class, require_loaded
+from redpaxos.classes.missing import missing_class, require_loaded
 from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.errors import ConfigurationError
 from redpaxos.paxos.machines.port import LARGE_BYTES, RAISED_RELEASE, batch_executor, watched

@@ -5,7 +5,7 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.classes.replicated import missing_class, require_loaded
+from redpaxos.classes.missing import missing_class, require_loaded
 from redpaxos.classes.wrapping import wrapping_classes
 from redpaxos.paxos.assembly import restored_replica
 from redpaxos.paxos.context import STANDARD_MACHINES

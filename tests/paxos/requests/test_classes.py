@@ -4,7 +4,8 @@ import sys
 
 import pytest
 
-from redpaxos.classes.replicated import methods_of, missing_class
+from redpaxos.classes.missing import missing_class
+from redpaxos.classes.replicated import methods_of
 from redpaxos.classes.wrapping import as_machine
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.kv.store import KeyValue
