@@ -76,7 +76,7 @@ def test_it_changes_nothing_and_a_cluster_receives_only_status_requests(server, 
 
 
 def test_it_tries_no_server_unless_one_is_named(redpaxos, monkeypatch):
-    monkeypatch.setattr(examination, "examine", lambda *_: pytest.fail("it tried one"))
+    monkeypatch.setattr("redpaxos.cli.commands.health.examine", lambda *_: pytest.fail("it tried one"))
     done = redpaxos("doctor")
     assert (done.exit_code, "specify the server" in said(done)) == (2, True)
 

@@ -165,7 +165,7 @@ def test_each_command_waits_for_authentication_in_progress(command, variables, s
         stats = TransportStats((ServerStats("here:1", "not connected yet", 0),), 0, 0, 0)
         return SimpleNamespace(stats=lambda: stats, close=lambda: None)
 
-    monkeypatch.setattr("redpaxos.transport.open.open_transport", open_in_vain)
+    monkeypatch.setattr("redpaxos.cli.options.open_transport", open_in_vain)
     done = redpaxos(*command.split(), "--cluster", "c", "--credentials-command", "slow", env=variables)
     assert (waits, done.exit_code) == ([seconds], 4)
     assert "the --credentials-command may be slow" in said(done)

@@ -6,6 +6,7 @@ import click
 
 from redpaxos.cli.input import utf8_of
 from redpaxos.cli.options import Subcommand
+lazy from redpaxos.gateway.passwords import make_hash
 
 
 @click.command("hash", cls=Subcommand)
@@ -15,8 +16,6 @@ def hash_password() -> None:
     Prompts for the password on a terminal; otherwise reads it from standard input, without the trailing newline. Use
     the output as a user's `password` in the file given to `redpaxos gateway run --users-file`.
     """
-    from redpaxos.gateway.passwords import make_hash
-
     if sys.stdin.isatty():
         password = click.prompt("Password", hide_input=True, confirmation_prompt=True, err=True).encode()
     else:
