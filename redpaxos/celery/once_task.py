@@ -14,7 +14,7 @@ from logging import getLogger
 from math import ceil
 from typing import Any
 
-from celery import VERSION, Task
+from celery import Task
 from celery.backends.base import DisabledBackend
 from celery.exceptions import Ignore, Reject, Retry, SoftTimeLimitExceeded, TaskPredicate
 from celery.result import ResultBase
@@ -274,11 +274,6 @@ def _serializer_of(backend: Any) -> str:
 
     A serializer unknown to kombu is treated as pickle, which can encode nearly anything.
     """
-    # Before Celery 5.7 the backend for SQLAlchemy pickles results, whatever its setting says. It is recognised by the
-    # name of its module, because importing it would need SQLAlchemy.
-    is_database = any(kind.__module__ == "celery.backends.database" for kind in type(backend).__mro__)
-    if is_database and VERSION < (5, 7):
-        return "pickle"
     return str(backend.serializer) if backend.serializer in registry.name_to_type else "pickle"
 
 

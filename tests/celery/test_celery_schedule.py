@@ -120,7 +120,7 @@ def test_a_task_that_cannot_be_loaded_computed_or_sent_is_logged_once_and_stops_
     shop: Shop, caplog: pytest.LogCaptureFixture
 ) -> None:
     february = crontab(day_of_month=30)
-    february.month_of_year = {2}  # Celery 5.5 takes this as an argument too.
+    february.month_of_year = {2}
     shop.deploy({"february": NOON, "none": None, "text": "daily", "arguments": NOON, "noon": NOON})
     shop.conf.beat_schedule["arguments"]["args"] = 5
     shop.conf.beat_schedule["february"]["schedule"] = february

@@ -14,8 +14,7 @@ from importlib import metadata
 from pathlib import Path
 
 PYPROJECT = Path(__file__).resolve().parents[2] / "pyproject.toml"
-# `celery-broker` would raise the other extras' versions. It allows one series, on which the ordinary tests run.
-_UNPINNED = ("dev", "test", "celery-broker")
+_UNPINNED = ("dev", "test")
 
 
 def pin(requirement: str) -> str:

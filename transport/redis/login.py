@@ -163,7 +163,7 @@ def _advice(cause: BaseException | None, text: str, connection: Any) -> str:
         case ssl.SSLCertVerificationError(verify_code=62 | 64):  # For another name or address.
             return "use a host name that matches it, or rediss://…?ssl_check_hostname=false"
         case ssl.SSLCertVerificationError(verify_code=85 | 86 | 89 | 92):  # An extension is missing or not critical.
-            return "reissue it or its CA, or use redis-py 7 and rediss://…?ssl_exclude_verify_flags=VERIFY_X509_STRICT"
+            return "reissue it or its CA, or use rediss://…?ssl_exclude_verify_flags=VERIFY_X509_STRICT"
         case ssl.SSLCertVerificationError():
             return ""
         case ssl.SSLError() if "PEM" in str(cause) or "X509" in str(cause):

@@ -9,7 +9,6 @@ from contextlib import closing, contextmanager
 from ipaddress import ip_address
 
 import pytest
-import redis
 from cryptography.x509 import DNSName, IPAddress
 
 from redpaxos.transport.base import TransportDownError
@@ -160,5 +159,4 @@ def test_a_ca_without_key_usage_is_refused_with_advice_that_works(files, start):
     with start("signed") as port:
         url = f"rediss://127.0.0.1:{port}?ssl_ca_certs={files}/lax.pem"
         _, option = why_not(url).split("rediss://…?")
-        if redis.VERSION >= (7,):
-            connect_to_publish(parse_url(f"{url}&{option}"), b"").disconnect()
+        connect_to_publish(parse_url(f"{url}&{option}"), b"").disconnect()

@@ -138,7 +138,7 @@ def test_an_address_has_no_credentials():
         ("?ssl_cert_reqs=optional", True),
     ],
 )
-def test_a_certificate_has_to_be_for_the_host_with_every_release_of_redis_py(options, is_checked):
+def test_a_certificate_has_to_be_for_the_host(options, is_checked):
     address = parse_url(f"rediss://h{options}")
     assert address.connection_class(**address.settings).check_hostname is is_checked
 
