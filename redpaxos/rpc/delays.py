@@ -22,7 +22,7 @@ async def ask(engine: Engine, request: Delay, seconds: float) -> DelayStatus:
 
 
 async def ask_together(engine: Engine, requests: Sequence[Delay], seconds: float) -> list[DelayStatus]:
-    """Send each request in a message of its own, which every release since 15 knows. Raises as ask() does."""
+    """Send independent requests concurrently, in messages that every release since 15 knows. Raises as ask() does."""
     others = [engine.loop.start(ask(engine, request, seconds)) for request in requests[1:]]
     try:
         first = await ask(engine, requests[0], seconds)
@@ -50,7 +50,11 @@ async def ask_in_order(engine: Engine, requests: Sequence[Delay], seconds: float
     for request in numbered:
         connection.listen(request.number, note)
     deadline = engine.loop.now + seconds
+    outbox = engine.delay_outbox
+    outbox.open_count += 1
     try:
+        if len(numbered) == 1 and seconds > _REPEAT_SECONDS and outbox.offer(numbered[0]):
+            await connection.ask("", numbered[0], engine.loop.now + _REPEAT_SECONDS)  # This only listens.
         while missing := tuple([each for each in numbered if each.number not in answers]):
             message = missing[0] if len(missing) == 1 else DelayMany(missing[-1].number, missing)
             if await connection.ask(PROPOSERS, message, deadline, repeat_seconds=_REPEAT_SECONDS) is None:
@@ -58,6 +62,7 @@ async def ask_in_order(engine: Engine, requests: Sequence[Delay], seconds: float
     except NotDoneError as error:  # The client was closed, perhaps after it had sent the requests.
         raise _unknown(engine, requests[0], str(error)) from error
     finally:
+        outbox.open_count -= 1
         for request in numbered:
             connection.stop_listening(request.number, note)
     return [answers.get(request.number) for request in numbered]
