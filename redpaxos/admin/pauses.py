@@ -4,9 +4,9 @@ from contextlib import suppress
 
 from redpaxos.admin.health import Health, NodeWarning
 from redpaxos.client import Client
-from redpaxos.consumers import WaitingStream, advice
-from redpaxos.consumers.status import longest_pauses
 from redpaxos.errors import RedpaxosError
+lazy from redpaxos.consumers import WaitingStream, advice
+lazy from redpaxos.consumers.status import longest_pauses
 
 
 def pause_warnings(client: Client, health: Health, timeout: float) -> list[NodeWarning]:

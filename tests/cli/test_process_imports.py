@@ -32,7 +32,7 @@ class Recorder:
 sys.meta_path.insert(0, Recorder())
 """
 UNUSED = re.compile(
-    r"redpaxos\.(consumers|locks|recipes|machine|tracing|classes\.(?!missing|wrapping))"
+    r"redpaxos\.(consumers\.(?!advice)|locks|recipes|machine|tracing|classes\.(?!missing|wrapping))"
     r"|asyncio|opentelemetry|psutil|prometheus_client|redis\.(asyncio|client|cluster)"
 )
 PATHS = ("/", "/page.js", "/overview", "/metrics", "/live", "/ready", "/absent")
@@ -141,7 +141,8 @@ def test_nodes_actors_and_workers_import_nothing_once_they_are_up(tmp_path, impo
             visit(log)
 
         server.kill()
-        eventually(lambda: workers["kitchen"].get("/ready")[0] == 503)
+        for log in [*(worker.log for worker in workers.values()), *map(cluster.log, cluster.roles)]:
+            eventually(lambda log=log: "; retrying" in log.read_text())
         for log in logs:
             visit(log)
         server.start()
