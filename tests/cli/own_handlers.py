@@ -24,6 +24,8 @@ def cook(entry):
     match entry.value:
         case "bad":
             raise ValueError("no such dish")
+        case "typo":
+            note(entry.valeu + " à la carte")
         case "exit":
             sys.exit("no database")
         case "slow":

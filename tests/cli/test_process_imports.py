@@ -135,7 +135,8 @@ def test_nodes_actors_and_workers_import_nothing_once_they_are_up(tmp_path, impo
             server.cli("PUBLISH", f"redpaxos:{cluster.name}:propose", proposal)
         eventually(lambda: client.first_revision() > 50)
         client.propose("bad", stream="order/3")
-        eventually(lambda: all(client.consumer(name).status().parked for name in workers))
+        client.propose("typo", stream="order/5")
+        eventually(lambda: all(len(client.consumer(name).status().parked) == 2 for name in workers))
         client.status()
         for log in logs:
             visit(log)
