@@ -19,7 +19,7 @@ from types import FrameType
 from typing import Any, Self
 
 from redpaxos.cli.exit_codes import say
-from redpaxos.cli.signals import available_signals
+from redpaxos.cli.signals import available_signals, foreground_group
 from redpaxos.transport.credentials import SERVER_VARIABLE
 
 # A shell reports termination by a signal as this value plus the signal number.
@@ -240,13 +240,6 @@ def _is_running(child: int) -> bool:
     with suppress(ChildProcessError):  # Another thread has reaped a credentials command.
         return os.waitpid(child, os.WNOHANG)[0] == 0  # waitpid() returns pid 0 while the child is running.
     return False
-
-
-def foreground_group() -> int | None:
-    """Return the terminal's foreground process group, which receives Ctrl-C, or None without a terminal."""
-    with suppress(OSError), open(os.open(os.ctermid(), os.O_RDONLY | os.O_NOCTTY), "rb", buffering=0) as terminal:
-        return os.tcgetpgrp(terminal.fileno())
-    return None
 
 
 def die_with(parent: int) -> Callable[[], None] | None:

@@ -1,7 +1,6 @@
 """Import the Redis transport ahead of its use, and in a process without users' code only the needed part of redis-py.
 
-The transport uses only redis-py's connections. Its clients, asyncio and OpenTelemetry would take a sixth of a node's
-memory.
+The transport uses only redis-py's connections. The rest would also load asyncio and OpenTelemetry.
 """
 
 import sys
@@ -14,6 +13,8 @@ from redpaxos.support.schemes import names_broker
 
 _UNUSED_MODULES = (
     "asyncio",
+    "importlib.metadata",
+    "redis._parsers.commands",
     "redis.asyncio",
     "redis.client",
     "redis.cluster",
