@@ -33,7 +33,7 @@ def test_every_envelope_round_trips(codec: Codec, envelope: Envelope) -> None:
 
 
 def test_the_strategies_cover_every_message_type() -> None:
-    assert len({kind.__struct_config__.tag for kind in get_args(WireMessage)}) == len(get_args(WireMessage)) == 94
+    assert len({kind.__struct_config__.tag for kind in get_args(WireMessage)}) == len(get_args(WireMessage)) == 96
 
 
 @pytest.mark.parametrize("codec", CODECS, ids=["unsigned", "signed"])
