@@ -59,6 +59,21 @@ def current_trace():
     return trace.get_current_span().get_span_context().trace_id
 
 
+def test_each_of_many_concurrent_calls_has_its_own_span(tracing, nodes):
+    async def request(cluster, number):
+        with tracing.request():
+            return current_trace(), await cluster.propose(number)
+
+    async def main():
+        async with redpaxos.asyncio.Client(nodes.connect(timeout=60)) as cluster:
+            await cluster.propose("first")
+            return await asyncio.gather(*(request(cluster, number) for number in range(50)))
+
+    results = asyncio.run(main())
+    assert all(f"{trace_id:032x}" in entry.headers["traceparent"] for trace_id, entry in results)
+    assert {span.context.trace_id for span in tracing.spans("send")} >= {trace_id for trace_id, _ in results}
+
+
 def test_a_handler_runs_in_the_trace_of_its_entry_and_a_batch_links_to_each(tracing, client):
     own = {"type": "placed"}
     with tracing.request() as request:

@@ -25,7 +25,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.machines.kv.messages import KEY_VALUE
 from redpaxos.paxos.messages.backups import LoadLog
 from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import Accept, Call, SubmitAppend
+from redpaxos.paxos.messages.wire import Accept, Call, SubmitAppend, SubmitMerged
 from redpaxos.paxos.slots.batch import commands_in, decode_batch
 from redpaxos.paxos.slots.placeholders import trimmed_value
 from redpaxos.paxos.storage.formats import RELEASE
@@ -120,7 +120,7 @@ class RestoreSimulation(ClientSimulation):
         return seen
 
     def _note_request(self, message):
-        if isinstance(message, SubmitAppend | LoadLog):
+        if isinstance(message, SubmitAppend | SubmitMerged | LoadLog):
             for command in message.commands:
                 self.invariants.requests.note_command(LOG, command)
         if isinstance(message, LoadLog) and message.commands:
