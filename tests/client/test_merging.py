@@ -1,15 +1,19 @@
 """Concurrent calls of one client share requests, and each gets what it would get alone."""
 
 import asyncio
+import gc
 import logging
+import weakref
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
 import redpaxos.asyncio
+from redpaxos.asyncio.bridge import when_settled
 from redpaxos.client import thread_of
 from redpaxos.errors import ConflictError, IdUsedError
 from redpaxos.paxos.messages.wire import SubmitMerged
+from redpaxos.rpc.futures import Reply
 from redpaxos.testing import LocalCluster
 
 
@@ -66,6 +70,31 @@ def test_concurrent_calls_with_one_id_append_once_and_the_others_are_repeats(cli
         entries = list(pool.map(lambda _: client.propose("once", id="same"), range(16)))
     assert {entry.revision for entry in entries} == {2}
     assert [entry.is_repeat for entry in entries].count(False) == 1
+
+
+def test_an_id_may_be_a_subclass_of_str(client):
+    class Safe(str):
+        __slots__ = ()
+
+    assert client.propose(1, id=Safe("order")).id == "order"
+
+
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_a_reply_after_the_end_of_an_event_loop_does_not_keep_that_loop(is_cancelled):
+    reply, loop = Reply(), asyncio.new_event_loop()
+    task = loop.create_task(when_settled(reply))
+    task._log_destroy_pending = False  # noqa: SLF001
+    loop.run_until_complete(asyncio.sleep(0))
+    if is_cancelled:
+        task.cancel()
+        loop.run_until_complete(asyncio.wait([task]))
+        reply.finish()
+    loop.close()
+    reply.finish()
+    reference = weakref.ref(loop)
+    del loop, task
+    gc.collect()
+    assert reference() is None
 
 
 def test_the_request_log_shows_a_merged_call(client, caplog):

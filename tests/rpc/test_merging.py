@@ -262,6 +262,20 @@ def test_calls_whose_request_could_not_be_sent_are_not_done():
             call.take()
 
 
+def test_an_unexpected_error_of_the_transport_leaves_no_call_waiting():
+    client = Client()
+    logged = []
+    client.engine.loop.on_failure = logged.append
+    client.failure = ValueError("a bug")
+    a, _ = client.begin("a", "b")
+    assert logged == [client.failure]
+    client.failure = None
+    client.wait(11)
+    with pytest.raises(OutcomeUnknownError):
+        a.take()
+    assert not client.engine.window.used_bytes
+
+
 def test_closing_ends_every_call_and_leaves_the_sent_ones_unknown():
     client = Client()
     calls = client.begin(*"abcd")
