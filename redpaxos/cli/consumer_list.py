@@ -10,7 +10,7 @@ from msgspec.structs import asdict
 from redpaxos.cli.output import print_json, print_line, time_text
 from redpaxos.client import Client
 from redpaxos.consumers import Consumer, ConsumerStatus, ParkedStream, WaitingStream, advice
-from redpaxos.consumers.status import kind_of
+from redpaxos.consumers.status import error_type, kind_of, problems_of
 from redpaxos.paxos.machines.kv.consumers import Kind
 from redpaxos.support.queue_names import queue_stream
 
@@ -54,7 +54,8 @@ def _print_consumer(
         print_json(_record_of(status, origins) | ({} if queue_length is None else {"queue_length": queue_length}))
         return
     print_line(_headline(status) + ("" if queue_length is None else f"  queue length {queue_length}"))
-    for line in (*_problem_lines(status), *_stream_lines(status, origins)):
+    problems = [f"{state}: {text}" for state, text in problems_of(status).items()]
+    for line in (*problems, *_stream_lines(status, origins)):
         print_line(f"  {line}")
 
 
@@ -79,14 +80,6 @@ def _headline(status: ConsumerStatus) -> str:
     if status.backlog:
         parts.append(f"backlog {status.backlog}")
     return "  ".join(parts)
-
-
-def _problem_lines(status: ConsumerStatus) -> Iterator[str]:
-    if status.trimmed:
-        yield f"overtaken: entries that it needs are trimmed; {advice.for_trimmed(status.name)}"
-    if status.blocked:
-        cause = f"it cannot park more {advice.plural_of(kind_of(status))}"
-        yield f"blocked: a worker handles no new entries, because {cause}; {advice.for_blocked(status.name)}"
 
 
 def _stream_lines(status: ConsumerStatus, origins: _Origins) -> Iterator[str]:
@@ -126,7 +119,7 @@ def _origin_lines(origin: dict[str, str] | None) -> Iterator[str]:
 
 def _error_counts(parked: list[ParkedStream]) -> str:
     """Return how often each type of error occurs, so that a frequent one does not hide the others."""
-    counts = Counter(each.error.partition(":")[0] for each in parked).most_common()
+    counts = Counter(error_type(each.error) for each in parked).most_common()
     if rare := counts[_ERROR_TYPE_COUNT:]:
         counts[_ERROR_TYPE_COUNT:] = [("other errors", sum(count for _, count in rare))]
     return ", ".join(f"{kind}: {count}" for kind, count in counts)

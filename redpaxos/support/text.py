@@ -76,6 +76,14 @@ def parse_duration(given: str | float, unit: str = "s") -> float:
     return milliseconds / _UNIT_MILLISECONDS[unit]
 
 
+def duration_text(seconds: float) -> str:
+    """Format a duration, rounded down, in the largest unit that fits at least twice. A negative one is 0."""
+    for unit, length in (("days", 86400), ("h", 3600), ("min", 60)):
+        if seconds >= 2 * length:
+            return f"{seconds // length:.0f} {unit}"
+    return f"{max(0, seconds) // 1:.0f} s"
+
+
 def parse_size(text: str) -> int | None:
     """Parse a size such as "64MiB" into bytes, or return None if it is invalid. KB is 1000 bytes, and KiB is 1024."""
     found = re.fullmatch(_SIZE, text.strip())

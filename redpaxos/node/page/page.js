@@ -1,63 +1,62 @@
-// Renders the data from /overview. Names come from users, so they reach the page only as textContent.
+// Polls /overview, and renders the verdict, the warnings and the cluster.
+import { Curve, Rate, fill, find, numberText, setMessage, setText, showFigures } from "./elements.js";
+import { noteWork, showWork } from "./work.js";
+
 const PAUSE_MILLISECONDS = 1000;
+// A hidden tab still shows the verdict in its title.
+const HIDDEN_PAUSE_MILLISECONDS = 5000;
+const TIMEOUT_SECONDS = 10;
+// Further warnings are folded, so that they do not push the work out of sight.
+const WARNING_COUNT = 6;
 const ROW_COUNT = 25;
-const SAMPLE_COUNT = 60;
 const STATE_TONES = { leads: "good", follows: "plain", "no answer": "bad", stalled: "bad", hung: "bad" };
 const SERVER_TONES = { carries: "good", standby: "plain", unreachable: "bad" };
-const COUNT_TONES = { damaged: "bad", repaired: "warn", parked: "warn" };
+const COUNT_TONES = { damaged: "bad", repaired: "warn" };
 // How the values of /overview are displayed.
 const LABELS = { leads: "leader", follows: "follower", "no answer": "no response", carries: "active" };
 // The figures on a node's card, and the early warning that marks one.
 const FIGURES = ["slots", "behind", "waiting", "sync", "disk free", "memory"];
 const WARNINGS = { sync: "sync_slow", "disk free": "disk_low" };
 
-const find = (selector) => document.querySelector(selector);
-const numberText = (number, digits = 0) => number.toLocaleString("en", { maximumFractionDigits: digits });
-const samples = { rate: [], read: [] };
-let former = null; // The previous overview's figures, for computing the slot rate.
-
-// Invisible characters are shown as the terminal shows them. Unchanged text is not touched, so that it can be copied.
-function setText(element, text) {
-  const shown = text.replace(/[\p{Cc}\p{Cf}]/gu, (character) => `\\x${character.codePointAt(0).toString(16).padStart(2, "0")}`);
-  if (element.textContent !== shown) element.textContent = shown;
-}
-
-// Give the parent one child for each item. A kind is a tag, or # and the id of a template.
-function fill(parent, kind, items, show) {
-  const make = () => (kind.startsWith("#") ? find(kind).content.firstElementChild.cloneNode(true) : document.createElement(kind));
-  while (parent.children.length > items.length) parent.lastElementChild.remove();
-  items.forEach((item, place) => show(parent.children[place] ?? parent.appendChild(make()), item, place));
-}
+const slotRate = new Rate();
+const readTime = new Curve();
+let notedTime = 0; // That of the last overview that has extended the plots.
+let endPause = () => {};
 
 function showVerdict(tone, headline, line) {
   find("#verdict").className = tone;
   setText(find("#headline"), headline);
-  setText(find("#line"), line);
+  setMessage(find("#line"), line);
   document.title = [headline, find("#cluster").textContent, "redpaxos"].filter(Boolean).join(" · ");
 }
 
-// Show a figure, above a chart of its history since the page was opened.
-function showCurve(name, value, unit) {
-  setText(find(`#${name} b`), Number.isFinite(value) ? numberText(value, value < 10 ? 1 : 0) + unit : "–");
-  const values = (samples[name] = [...samples[name], value].filter(Number.isFinite).slice(-SAMPLE_COUNT));
-  if (values.length < 2) return;
-  const top = Math.max(...values) || 1;
-  // The picture is 100 wide and 30 high, and y grows downwards: 0 is drawn at 29, and the highest value at 2.
-  const curve = `M${values.map((each, place) => `${(100 * place) / (values.length - 1)},${29 - (27 * each) / top}`).join(" ")}`;
-  find(`#${name} path:first-child`).setAttribute("d", `${curve} V30 H0 Z`);
-  find(`#${name} path:last-child`).setAttribute("d", curve);
+function showWarnings(warnings) {
+  const folded = warnings.slice(WARNING_COUNT);
+  fill(find("#warnings > ul"), "li", warnings.slice(0, WARNING_COUNT), setMessage);
+  fill(find("#warnings details ul"), "li", folded, setMessage);
+  setText(find("#warnings summary"), `${numberText(folded.length)} more`);
+  find("#warnings details").hidden = !folded.length;
 }
 
-function showFigures({ figures, leader, facts }) {
+// A node answers several requests with the same overview, which extends the plots only once.
+function note(overview) {
+  const { figures } = overview;
+  if (figures.time === notedTime) return;
+  notedTime = figures.time;
+  if (figures.slots) slotRate.read(figures.time, figures.slots);
+  else slotRate.add(NaN);
+  readTime.add(figures.read_seconds * 1000);
+  noteWork(overview);
+}
+
+function showCluster({ figures, leader, facts, details }) {
   setText(find("#leader b"), leader || "none");
   setText(find("#leader p"), facts[0] ?? "");
   setText(find("#held b"), "locks" in figures ? numberText(figures.locks) : "–");
   setText(find("#held p"), "locks" in figures ? `${numberText(figures.waiters)} waiting` : "");
-  // A node answers several requests with the same overview.
-  if (figures.time === former?.time) return;
-  showCurve("rate", former?.slots ? Math.max(0, figures.slots - former.slots) / (figures.time - former.time) : NaN, "");
-  showCurve("read", figures.read_seconds * 1000, " ms");
-  former = figures;
+  slotRate.show(find("#rate"));
+  readTime.show(find("#read"), " ms");
+  fill(find("#details ul"), "li", details, setMessage);
 }
 
 // Only a proposer can lead, so only a proposer is called a follower.
@@ -72,14 +71,12 @@ function showNodes(table, nodes) {
     const cell = (column) => row[table.columns.indexOf(column)];
     const [title, roles, figures, servers] = card.children;
     card.className = STATE_TONES[cell("state")] ?? "warn";
+    card.dataset.name = cell("node");
     setText(title.firstChild, cell("node"));
     setText(title.lastChild, stateLabel(cell("state"), nodes[place].roles));
     setText(roles, nodes[place].roles.join(", ") || "roles unknown");
-    fill(figures, "#figure", FIGURES, (figure, column) => {
-      setText(figure.firstChild, column);
-      setText(figure.lastChild, cell(column) || "–");
-      figure.lastChild.className = nodes[place].warnings.includes(WARNINGS[column]) ? "warn" : "";
-    });
+    const toneOf = (column) => (nodes[place].warnings.includes(WARNINGS[column]) ? "warn" : "");
+    showFigures(figures, FIGURES.map((column) => [column, cell(column), toneOf(column)]));
     fill(servers, "li", nodes[place].servers, (line, server) => {
       line.className = server.connect_problem ? "warn" : SERVER_TONES[server.state];
       const problem = server.connect_problem ? "new connections fail" : server.problem;
@@ -88,16 +85,15 @@ function showNodes(table, nodes) {
   });
 }
 
-// Show a table in the section with this id, or hide the section if there is no table.
-function showTable(id, table) {
-  find(`#${id}`).hidden = !table;
-  if (!table) return;
-  setText(find(`#${id} > p`), table.note);
-  fill(find(`#${id} thead tr`), "th", table.columns, setText);
-  fill(find(`#${id} tbody`), "tr", table.rows, (line, row) =>
+// On a phone, each row becomes a block, and each cell shows its column's name.
+function showLog(table) {
+  setText(find("#log > p"), table.note);
+  fill(find("#log thead tr"), "th", table.columns, setText);
+  fill(find("#log tbody"), "tr", table.rows, (line, row) =>
     fill(line, "td", row, (cell, text, place) => {
       setText(cell, text || "–");
-      cell.className = text === "0" ? "" : (COUNT_TONES[table.columns[place]] ?? "");
+      cell.dataset.column = table.columns[place];
+      cell.className = text && text !== "0" ? (COUNT_TONES[table.columns[place]] ?? "") : "";
     }),
   );
 }
@@ -118,7 +114,7 @@ function showLocks(table) {
   filter.oninput = () => showLocks(table);
   filter.hidden = table.rows.length <= 10 && !wanted;
   setText(find("#locks > p"), table.note);
-  setText(find("#more"), hiddenCount > 0 ? `${numberText(hiddenCount)} more: use the filter.` : wanted && !rows.length ? "Nothing matches." : "");
+  setText(find("#locks .more"), hiddenCount > 0 ? `${numberText(hiddenCount)} more: use the filter.` : wanted && !rows.length ? "Nothing matches." : "");
   fill(find("#locks ul"), "li", rows.slice(0, ROW_COUNT), (line, row) =>
     fill(line, "span", row, (cell, text, place) => {
       setText(cell, text);
@@ -128,36 +124,56 @@ function showLocks(table) {
 }
 
 function show(overview) {
-  const [nodes, changes, locks] = overview.tables;
   setText(find("#cluster"), overview.cluster);
   setText(find("#source"), `served by ${overview.served_by} at ${new Date().toLocaleTimeString()} ·`);
-  if (overview.logs_differ) showVerdict("bad", "Logs differ", overview.line);
-  else if (!overview.healthy) showVerdict("bad", "Unavailable", overview.line);
-  else if (overview.full) showVerdict("bad", "Full", overview.line);
-  else if (overview.warnings.length) showVerdict("warn", "Healthy, with warnings", overview.line);
-  else showVerdict("good", "Healthy", overview.line);
-  fill(find("#warnings"), "li", overview.warnings, setText);
-  showFigures(overview);
+  showVerdict(overview.tone, overview.headline, overview.line);
+  // A node without a connection knows nothing else.
+  find("main").classList.toggle("stale", !overview.tables.length);
+  if (!overview.tables.length) return;
+  const [nodes, changes, locks] = overview.tables;
+  find("main").hidden = false;
+  note(overview);
+  showWarnings(overview.warnings);
+  showWork(overview);
+  showCluster(overview);
   showNodes(nodes, overview.nodes);
-  for (const id of ["log", "consumers", "parked"]) showTable(id, overview[id]);
+  showLog(overview.log);
   showChanges(changes);
   showLocks(locks);
 }
 
-// Fetch and show the overview, and repeat after a pause, even after an error. A hidden tab sends no requests.
+function showFailure(problem) {
+  const advice = "The cluster may still work: open another node's status page, or run `redpaxos status`.";
+  showVerdict("bad", "No status from this node", `${problem.trim().replace(/[.?]$/, "")}. ${advice}`);
+  find("main").classList.add("stale");
+}
+
 async function refresh() {
+  let overview;
   try {
-    if (document.hidden) return;
-    const response = await fetch("overview", { signal: AbortSignal.timeout(10000) });
-    if (!response.ok) throw new Error(await response.text());
-    show(await response.json());
-    Object.assign(find("main"), { className: "", hidden: false });
+    const response = await fetch("overview", { signal: AbortSignal.timeout(1000 * TIMEOUT_SECONDS) });
+    if (!response.ok) return showFailure(`The node answers: ${await response.text()}`);
+    overview = await response.json();
   } catch (error) {
-    showVerdict("bad", "No status from this node", `${error.message.trim().replace(/[.?]$/, "")}. Try another node's status page.`);
-    find("main").className = "stale";
+    const problem = error.name === "TimeoutError" ? `has not answered for ${TIMEOUT_SECONDS} seconds` : "is down or unreachable";
+    return showFailure(`The node at ${location.host} ${problem}`);
+  }
+  show(overview);
+}
+
+async function poll() {
+  try {
+    await refresh();
   } finally {
-    setTimeout(refresh, PAUSE_MILLISECONDS);
+    await new Promise((resolve) => {
+      endPause = resolve;
+      setTimeout(resolve, document.hidden ? HIDDEN_PAUSE_MILLISECONDS : PAUSE_MILLISECONDS);
+    });
+    poll();
   }
 }
 
-refresh();
+document.addEventListener("visibilitychange", () => document.hidden || endPause());
+// A tab that the browser has suspended cannot follow the cluster, so it must not keep a verdict.
+document.addEventListener("freeze", () => showVerdict("plain", "Paused", "The browser has suspended this tab."));
+poll();
