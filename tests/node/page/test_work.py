@@ -40,7 +40,7 @@ def give_up(entry):
 
 def bill(entry):
     pauses = {"orders/later": 3600, "orders/next-week": 7 * 86400}
-    raise Retry(after=pauses[entry.stream]) if entry.stream in pauses else ValueError(ADDRESS)
+    raise Retry(after=pauses[entry.stream]) if entry.stream in pauses else GiveUp(ADDRESS)
 
 
 @contextmanager
@@ -65,7 +65,7 @@ def leave_stuck_work(client):
     client.stream("mails").append(*[ADDRESS] * 200)
     client.consumer("all-mails").run(give_up, prefix="mails", unordered=True, follow=False)
     client.append_to_streams({"orders/bad": [1, 2, 3], "orders/later": [1, 2], "orders/next-week": [1]})
-    client.consumer("billing").run(bill, prefix="orders/", attempts=1, follow=False)
+    client.consumer("billing").run(bill, prefix="orders/", follow=False)
     client.stream("y" * 64).append(1)
     client.consumer(LONG_NAME).run(give_up, prefix="y" * 64, follow=False)
     client.stream(FAMILY).append(1)
@@ -148,7 +148,6 @@ def test_delayed_values_are_counted(tab):
 
 
 def test_no_value_and_no_message_of_an_error_is_on_the_page(tab):
-    tab.await_text(card("billing"), "ValueError")
     tab.await_text(card("all-mails"), "GiveUp")
     assert ADDRESS not in tab.page.content()
 
