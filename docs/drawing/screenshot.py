@@ -1,73 +1,45 @@
 """Take docs/page.png, the picture of the status page: `python -m docs.drawing.screenshot`.
 
-It needs redis-server and Chromium on the PATH. The temporary cluster has six actors, two workers and a light load.
+It needs redis-server and Chromium on the PATH. The temporary cluster has six actors, a few workers and a light load.
 """
 
-import json
+import logging
+import math
 import shutil
 import socket
 import subprocess
 import sys
-from base64 import b64decode
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from threading import Thread
-from time import monotonic, sleep
+from threading import Event, Thread
+from time import monotonic
 from typing import Any
+
+from playwright.sync_api import sync_playwright
 
 import redpaxos
 from redpaxos.cli.demo.stage import ACCEPTORS, ACTORS, LEARNER
+from redpaxos.task_queue import TaskQueue
 
 PICTURE = Path(__file__).resolve().parent.parent / "page.png"
-_WIDTH = 1200
+_WIDTH = 1280
 # The page draws its charts from the values that it has polled, so the browser must show it for a while.
-_SHOWN_SECONDS = 20
-# The page reads the log's end and the consumer's position at different times, so they agree only after a pause.
-_PAUSE_SECONDS = 6
-# Chromium reads DevTools commands from descriptor 3, and replies on 4. Its sandbox does not start as root.
-_BROWSER = (
-    "exec chromium --headless --no-sandbox --hide-scrollbars --user-data-dir=browser --remote-debugging-pipe "
-    "'--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1' 3<&0 4>&1 >/dev/null 2>&1"
-)
-
-
-class _Tab:
-    """One tab of a browser, driven through the DevTools protocol."""
-
-    def __init__(self, browser: subprocess.Popen[bytes]) -> None:
-        assert browser.stdin
-        assert browser.stdout
-        self._commands, self._replies = browser.stdin, browser.stdout
-        self._session: dict[str, str] = {}
-        target = self.call("Target.createTarget", url="about:blank")
-        self._session = self.call("Target.attachToTarget", flatten=True, **target)
-
-    def call(self, method: str, **parameters: object) -> Any:
-        """Send a command and return its result, skipping the events before it."""
-        command = {"id": 1, "method": method, "params": parameters, **self._session}
-        self._commands.write(json.dumps(command).encode() + b"\0")
-        self._commands.flush()
-        while "id" not in (message := self._receive()):
-            pass
-        return message["result"]
-
-    def _receive(self) -> Any:
-        text = bytearray()
-        while (byte := self._replies.read(1)) not in (b"\0", b""):
-            text += byte
-        return json.loads(text)
+_SHOWN_SECONDS = 40
+_QUEUE = "celery.0.mails"
 
 
 def main() -> None:
-    """Start a cluster, and photograph the page of its learner after a client has appended orders."""
+    """Start a cluster, and photograph the page of its learner while a client appends orders."""
     for program in ("chromium", "redis-server"):
         if not shutil.which(program):
             sys.exit(f"{program} is not on the PATH")
+    logging.getLogger("redpaxos").setLevel(logging.CRITICAL)
     with TemporaryDirectory(ignore_cleanup_errors=True) as directory, ExitStack() as stack:
         # The browser starts first, because its start-up could slow the nodes enough to cause an election.
-        tab = _Tab(stack.enter_context(_running(directory, "sh", "-c", _BROWSER)))
+        browser = stack.enter_context(sync_playwright()).chromium.launch(executable_path=shutil.which("chromium"))
+        page = browser.new_page(viewport={"width": _WIDTH, "height": 600})
         redis_port, page_address = _free_port(), f"127.0.0.1:{_free_port()}"
         url = f"redis://127.0.0.1:{redis_port}"
         stack.enter_context(_running(directory, "redis-server", "--bind", "127.0.0.1", "--port", str(redis_port)))
@@ -79,22 +51,42 @@ def main() -> None:
             stack.enter_context(_running(directory, *command))
         cluster = stack.enter_context(redpaxos.connect(url, cluster="demo", timeout=30))
         cluster.propose("opened")
+        queue = TaskQueue(cluster, _QUEUE)
+        queue.declare()
         for _ in range(2):
-            stack.enter_context(_working(cluster.consumer("kitchen")))
+            stack.enter_context(_working(cluster.consumer("kitchen"), lambda entry: None, prefix="customer/"))
+        stack.enter_context(_working(cluster.consumer("billing"), _bill, prefix="invoice/"))
+        stack.enter_context(_working(cluster.consumer(_QUEUE), lambda entry: None, prefix=queue.stream, unordered=True))
+        cluster.append_to_streams({"invoice/1017": ["declined", "sent", "paid"], "invoice/1042": ["later", "sent"]})
+        for number in range(12):
+            cluster.propose("remind", id=f"reminder/{number}", delay=3600)
 
-        tab.call("Emulation.setDeviceMetricsOverride", width=_WIDTH, height=600, deviceScaleFactor=1, mobile=False)
-        tab.call("Page.navigate", url=f"http://{page_address}/")
-        _append_orders(cluster, _SHOWN_SECONDS)
-        sleep(_PAUSE_SECONDS)
-        picture = tab.call("Page.captureScreenshot", captureBeyondViewport=True)
-        PICTURE.write_bytes(b64decode(picture["data"]))
+        stop = Event()
+        load = Thread(target=_append_orders, args=[cluster, queue, stop])
+        load.start()
+        stack.callback(load.join)
+        stack.callback(stop.set)
+        page.goto(f"http://{page_address}/")
+        page.wait_for_timeout(1000 * _SHOWN_SECONDS)
+        # The picture ends below the nodes.
+        height = page.evaluate("document.querySelector('#log').offsetTop - 4")
+        page.screenshot(path=PICTURE, full_page=True, clip={"x": 0, "y": 0, "width": _WIDTH, "height": height})
 
 
-def _append_orders(cluster: redpaxos.Client, seconds: float) -> None:
-    deadline = monotonic() + seconds
-    while monotonic() < deadline:
-        cluster.stream("customer/ann").append("placed", "paid")
-        sleep(0.05)
+def _bill(entry: redpaxos.Decision) -> None:
+    if entry.value == "declined":
+        raise redpaxos.GiveUp("the card is declined")
+    if entry.value == "later":
+        raise redpaxos.Retry(after=3600)
+
+
+def _append_orders(cluster: redpaxos.Client, queue: TaskQueue, stop: Event) -> None:
+    """Append in waves, so that the charts have a shape."""
+    while not stop.wait(0.1):
+        cluster.stream("customer/ann").append(*["placed"] * round(6 + 3 * math.sin(monotonic() / 3)))
+        cluster.stream("invoice/1100").append("sent")
+        for _ in range(round(2 + math.cos(monotonic() / 5))):
+            queue.send(b"{}")
 
 
 def _free_port() -> int:
@@ -103,8 +95,8 @@ def _free_port() -> int:
 
 
 @contextmanager
-def _working(consumer: redpaxos.Consumer) -> Iterator[None]:
-    worker = Thread(target=lambda: consumer.run(lambda entry: None, prefix="customer/"))
+def _working(consumer: redpaxos.Consumer, handler: Callable[[Any], None], **options: Any) -> Iterator[None]:
+    worker = Thread(target=lambda: consumer.run(handler, **options))
     worker.start()
     try:
         yield
@@ -115,7 +107,7 @@ def _working(consumer: redpaxos.Consumer) -> Iterator[None]:
 
 @contextmanager
 def _running(directory: str, *command: str) -> Iterator[subprocess.Popen[bytes]]:
-    with subprocess.Popen(command, cwd=directory, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
+    with subprocess.Popen(command, cwd=directory, stdout=subprocess.DEVNULL) as process:
         try:
             yield process
         finally:

@@ -15,7 +15,7 @@ from redpaxos import GiveUp, RejectedError, Retry
 from redpaxos.consumers import ParkedStream
 from redpaxos.consumers.edits import edit_streams
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.consumers.status import longest_pauses
+from redpaxos.consumers.survey import outlines_with_all_pauses
 from redpaxos.paxos.machines.kv.consumers import Failure, Straggler
 from tests.consumers.bench import EPOCH, Bench
 
@@ -223,7 +223,8 @@ def test_pauses_of_over_a_day_are_found_and_an_endless_stored_one_is_listed(work
     workers.append(3)
     workers.billing.run(lambda entry: Retry(after=entry.revision * DAY_SECONDS), follow=False)
     edit_streams(ConsumerKeys(client.kv, "billing"), store_endless, 60, names=["order/2"])
-    assert [each.revision for each in longest_pauses(client.kv, 60)["billing"]] == [2, 3]
+    (outline,) = outlines_with_all_pauses(client.kv, client._log_reader, 60)  # noqa: SLF001
+    assert (outline.long_pauses[0].revision, outline.long_pause_count) == (2, 2)
     status = workers.status()
     days = (status.waiting[2].until - datetime.now(UTC)) / timedelta(days=1)
     assert (status.parked, round(days)) == ([], 30)

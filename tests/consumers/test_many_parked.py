@@ -34,7 +34,7 @@ def test_2000_streams_are_parked_with_whole_errors_and_skipped_at_once(workers, 
     workers.drain(cook, attempts=1, concurrency=concurrency)
     assert ([len(each.error) for each in workers.status().parked], len(workers.calls)) == ([200] * 2000, 2000)
     assert caplog.text.count("has parked") < 2000
-    assert Observer("test").overview(client)["consumers"]["rows"][0][2] == "1"
+    assert Observer("test").overview(client)["work"]["consumers"][0]["figures"]["next revision"] == 1
     client.erase([3999])
     assert workers.status().parked[-1].revision == 3997
     assert [workers.billing.skip_all(), workers.billing.skip_all()] == [1999, 0]

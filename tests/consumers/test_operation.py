@@ -30,10 +30,12 @@ def test_retention_waits_for_a_parked_stream_and_the_overview_says_so(workers, c
     assert client.first_revision() == 4
     overview = Observer("test").overview(client)
     assert any("waits for these consumers: billing" in warning for warning in overview["warnings"])
-    assert overview["consumers"]["rows"] == [["billing", "", "4", "0", "0", "1", "2"]]
-    assert overview["parked"]["rows"] == [["billing", "order/3", "4", "ValueError", "2"]]
-    watched = Observer("test", shows_values=True).overview(client)
-    assert watched["parked"]["rows"] == [["billing", "order/3", "4", "ValueError: declined", "2"]]
+    (card,) = overview["work"]["consumers"]
+    assert card["figures"] == {"workers": 0, "lag": 0, "waiting": 0, "parked": 1, "behind them": 2, "next revision": 4}
+    row = {"state": "parked", "stream": "order/3", "revision": 4, "detail": "ValueError", "behind": 2}
+    assert card["streams"] == [row]
+    (watched,) = Observer("test", shows_values=True).overview(client)["work"]["consumers"]
+    assert watched["streams"] == [row | {"detail": "ValueError: declined"}]
 
 
 def test_only_a_forced_trim_overtakes_a_consumer(workers, client):

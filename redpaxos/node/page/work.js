@@ -42,7 +42,8 @@ function showTotals(consumers, delayed) {
 }
 
 function showStream(line, { state, stream, revision, detail, behind }) {
-  const [label, name, text, place] = line.children;
+  const [label, name, rest] = line.children;
+  const [text, place] = rest.children;
   label.className = `pill ${STREAM_TONES[state]}`;
   setText(label, state);
   setText(name, stream || "–");

@@ -22,7 +22,7 @@ def test_no_route_shows_the_error_of_a_handler_or_the_arguments_of_a_job(redis_s
         cluster.start_and_settle(client)
         client.kv.put("contact", ADDRESS, timeout=60)
         (entry,) = client.stream("signup/17").append({"age": ADDRESS}, timeout=60)
-        row = json.dumps(["crm", "signup/17", str(entry.revision), "ValueError", "0"])
+        row = json.dumps({"stream": "signup/17", "revision": entry.revision, "detail": "ValueError"}).strip("{}")
         consumer = client.consumer("crm")
         consumer.run(lambda entry: int(entry.value["age"]), prefix="signup/", attempts=1, follow=False)
 

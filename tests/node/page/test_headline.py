@@ -40,6 +40,12 @@ def await_health(tabs):
         tab.await_text("#verdict:not(.bad) #headline", "Healthy")
 
 
+def losses(tab):
+    """Return the nodes and the text of each warning about a lost connection. The causes may differ."""
+    lines = [line.partition(": ") for line in tab.texts("#warnings li") if "lost a connection to Redis" in line]
+    return [(nodes.split(", "), text) for nodes, _, text in lines]
+
+
 def test_writes_have_stopped_while_two_of_three_acceptors_drop_accept(browser, redpaxos_network):
     drops = Event()
 
@@ -94,7 +100,7 @@ def test_killed_actors_keep_their_cards_and_no_table_vanishes_without_a_quorum(b
 
 @pytest.mark.server
 @pytest.mark.processes
-def test_a_loss_of_redis_is_named_and_is_then_one_warning_for_all_nodes(browser, tmp_path):
+def test_a_loss_of_redis_is_named_and_equal_warnings_of_its_nodes_are_one_line(browser, tmp_path):
     with RedisServer() as server, Cluster(server, tmp_path) as cluster:
         cluster.start(options=HTTP)
         with tabs_of(browser, address_of(cluster, "n1")) as tabs:
@@ -107,8 +113,9 @@ def test_a_loss_of_redis_is_named_and_is_then_one_warning_for_all_nodes(browser,
             server.start()
             await_health(tabs)
             for tab in tabs:
-                tab.await_text("#warnings", "n1, n2, n3: it recently lost a connection to Redis")
-                assert tab.text("#warnings").count("lost a connection") == 1
+                eventually(lambda tab=tab: {node for nodes, _ in losses(tab) for node in nodes} == set(cluster.members))
+                texts = [text for _, text in losses(tab)]
+                assert len(texts) == len(set(texts))
 
 
 @pytest.mark.server
