@@ -32,8 +32,11 @@ def queue_length(consumer: StoredConsumer, store: KeyValue, storage: Storage) ->
     count = len(versions) - end + step * sum(each >= positions[each % SHARD_COUNT] for each in sample)
 
     stragglers = [each for shard in record.shards for each in shard.stragglers.values()]
-    if sum(each.count for each in record.summaries) > _SAMPLE_COUNT:
-        count += sum(each.count - each.parked_count for each in record.summaries)
+    summaries = record.summaries
+    key_count = sum(each.count for each in summaries)
+    parked_count = sum(each.parked_count for each in summaries)
+    if key_count > _SAMPLE_COUNT or 0 < parked_count == key_count:
+        count += key_count - parked_count
     else:  # A summary also counts the keys of handled tasks, which only the next worker deletes.
         root = STREAM_KEYS + consumer.name
         for key in islice(store.keys_between(root + "/", root + "0"), _SAMPLE_COUNT):
