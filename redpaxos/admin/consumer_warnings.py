@@ -29,7 +29,7 @@ def consumer_warnings(health: Health, outlines: Iterable[Outline]) -> Iterator[N
             yield NodeWarning(health.leader, "consumer_overtaken", f"{subject} is overtaken: {problem}")
         if status.slow_calls:
             call = min(status.slow_calls, key=lambda each: each.since)
-            more = f", and {count} more" if (count := len(status.slow_calls) - 1) else ""
+            more = f", and {len(status.slow_calls) - 1} more" if status.slow_calls[1:] else ""
             text = f"has a call that has run for over a minute, at revision {call.revision} on {call.worker}{more}"
             remedy = "if it hangs, restart that worker, and give it a time limit"
             yield NodeWarning(health.leader, "consumer_call_slow", f"{subject} {text}: {remedy}")
@@ -37,7 +37,8 @@ def consumer_warnings(health: Health, outlines: Iterable[Outline]) -> Iterator[N
             first = outline.long_pauses[0]
             # The reader's terminal or page escapes the name.
             place = f"revision {first.revision} of stream '{first.stream}'"
-            more = f", and has {count} more pauses of over a day" if (count := outline.long_pause_count - 1) else ""
+            other_count = outline.long_pause_count - 1
+            more = f", and has {other_count} more pauses of over a day" if other_count else ""
             text = f"waits at {place} until {first.until:%Y-%m-%d %H:%M} UTC{more}"
             remedy = advice.for_entry(status.name, first.revision)
             yield NodeWarning(health.leader, "consumer_paused", f"{subject} {text}: {remedy}")

@@ -35,7 +35,8 @@ def queue_length(consumer: StoredConsumer, store: KeyValue, storage: Storage) ->
     summaries = record.summaries
     key_count = sum(each.count for each in summaries)
     parked_count = sum(each.parked_count for each in summaries)
-    if key_count > _SAMPLE_COUNT or 0 < parked_count == key_count:
+    are_all_parked = key_count > 0 and parked_count == key_count
+    if key_count > _SAMPLE_COUNT or are_all_parked:
         count += key_count - parked_count
     else:  # A summary also counts the keys of handled tasks, which only the next worker deletes.
         root = STREAM_KEYS + consumer.name
