@@ -23,7 +23,7 @@ def test_the_streams_of_some_consumers_do_not_hide_those_of_another(redpaxos_clu
     client.stream("mails").append(*range(10))
     client.stream("orders/7").append(1)
     for number in range(5):
-        client.consumer(f"a{number}").run(give_up, prefix="mails", unordered=True, follow=False)
+        client.consumer(f"a{number}").run(give_up, prefix="mails", from_revision="start", unordered=True, follow=False)
     client.consumer("billing").run(give_up, prefix="orders/", follow=False)
     lines = [line.split() for line in text_of(Observer("test", shows_values=True).overview(client)).splitlines()]
     assert ["billing", "parked", "orders/7", "11", "GiveUp:", "declined", "0"] in lines
