@@ -21,6 +21,8 @@ _BYTE_BITS = 22
 _MOST_ID_COUNT = 16_000_000
 # It is rebuilt once the ids that have left the files are this many more than half of those that remain.
 _STALE_ID_COUNT = 1_000_000
+# Few lookups reach the files, so there may be more of them. An id is then rewritten about a third less often.
+_SIZE_RATIO = 2
 # A digest's last bytes select its byte with their high bits, and the bit in it with their low bits.
 _DIGEST_KEY = struct.Struct(f"<{DIGEST_BYTES - 4}xI")
 _ITEM_KEY = struct.Struct(f"<{DIGEST_BYTES - 4}xI{ITEM.size - DIGEST_BYTES}x")
@@ -90,6 +92,10 @@ class FilteredIdFiles(IdFiles):
         """Also free the filter."""
         super().close()
         self._filter = None
+
+    @property
+    def _size_ratio(self) -> int:
+        return super()._size_ratio if self._filter is None else _SIZE_RATIO
 
     def _candidates(self, digests: Collection[bytes]) -> Collection[bytes]:
         known = self._filter
