@@ -20,6 +20,7 @@ from redpaxos.paxos.groups import decree_name
 from redpaxos.paxos.headers import bare
 from redpaxos.paxos.messages import wire
 from redpaxos.paxos.slots.batch import commands_in, decode_batch
+from redpaxos.paxos.values import unpacked_size
 
 _WithValue = wire.Accept | wire.Decided
 WirePaxos = wire.Accepted | _WithValue | wire.Prepare | wire.Promise | wire.Nack
@@ -244,8 +245,8 @@ def has_entries(original: object) -> bool:
 def value_bytes(original: WirePaxos) -> int:
     """Return the size of the values in a message."""
     if isinstance(original, wire.Promise):
-        return sum(len(vote.value) for vote in original.votes)
-    return len(original.value) if isinstance(original, _WithValue) else 0
+        return sum(unpacked_size(vote.value) for vote in original.votes)
+    return unpacked_size(original.value) if isinstance(original, _WithValue) else 0
 
 
 def content_of(original: WirePaxos) -> Hashable:

@@ -14,6 +14,7 @@ from redpaxos.paxos.messages.wire import Accept, Prepare, Promise, Vote
 from redpaxos.paxos.quorum import Quorum
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.slots.batch import encode_batch, in_pages
+from redpaxos.paxos.values import unpacked_size
 
 # The limits for one resend. At least one slot is always resent.
 _RESEND_SLOTS = 16
@@ -59,14 +60,14 @@ class Leading(Struct):
         slot = self.next_slot
         self.next_slot += 1
         self.in_flight[slot] = value
-        self.in_flight_bytes += len(value)
+        self.in_flight_bytes += unpacked_size(value)
         return Proposed(slot, self.ballot, value)
 
     def take_learned(self, slot: int) -> bytes | None:
         """Remove a learned slot from the window, and return the value that was in flight there."""
         value = self.in_flight.pop(slot, None)
         if value is not None:
-            self.in_flight_bytes -= len(value)
+            self.in_flight_bytes -= unpacked_size(value)
         return value
 
     def accepts(self, slots: Iterable[int], learned_end: int) -> tuple[Send, ...]:
@@ -145,7 +146,7 @@ class Preparing(Struct):
                 # This takes the size of the replaced vote out of `vote_bytes`.
                 self._take_value(vote.slot)
                 self.votes[vote.slot] = vote
-                self.vote_bytes += len(vote.value)
+                self.vote_bytes += unpacked_size(vote.value)
 
     def repropose_next(self) -> Proposed:
         """Propose again what may have been chosen in the next slot, or a NOOP to fill the gap."""
@@ -170,7 +171,7 @@ class Preparing(Struct):
         vote = self.votes.pop(slot, None)
         if vote is None:
             return None
-        self.vote_bytes -= len(vote.value)
+        self.vote_bytes -= unpacked_size(vote.value)
         return vote.value
 
     # ---- pages of votes. `learned_end` is the first slot that is not learned; no vote below it matters. --------------

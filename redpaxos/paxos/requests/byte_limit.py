@@ -4,10 +4,11 @@ Entry sizes are summed in *buckets* of consecutive entries, to avoid keeping a s
 """
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.slots.entries import entries_of
+from redpaxos.paxos.slots.packed_entries import value_sizes
 from redpaxos.paxos.slots.reading import learned_page
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.values import Entry
@@ -36,9 +37,9 @@ class ByteLimit:
         # The first revision that the limit keeps.
         self.first_kept = 1
 
-    def add(self, entries: Iterable[Entry]) -> None:
+    def add(self, entries: Sequence[Entry]) -> None:
         """Count entries that were just executed."""
-        self._count(self._new, entries)
+        self._count(self._new, value_sizes(entries))
 
     def measure(self, first_revision: int) -> None:
         """Measure one more page of the old entries. Those below `first_revision` are trimmed."""
@@ -49,18 +50,18 @@ class ByteLimit:
         if at is None:
             return
         for slot in learned_page(LOG, at.slot, _MEASURED_BYTES, self._store_reader):
-            entries = entries_of(slot, self._store_reader)
-            self._count(self._old, (entry for entry in entries if begin <= entry.revision < end))
+            sizes = value_sizes(entries_of(slot, self._store_reader))
+            self._count(self._old, ((revision, size) for revision, size in sizes if begin <= revision < end))
             self._measured_end = slot.first_revision + slot.command_count
 
-    def _count(self, buckets: deque[tuple[int, int]], entries: Iterable[Entry]) -> None:
-        """Add entries to these buckets, and drop the oldest buckets that are not needed to reach the limit."""
+    def _count(self, buckets: deque[tuple[int, int]], sizes: Iterable[tuple[int, int]]) -> None:
+        """Add revisions with their sizes to these buckets, and drop the oldest ones that the limit does not need."""
         limit = self._limit_bytes
-        for entry in entries:
+        for revision, value_bytes in sizes:
             last_has_room = buckets and buckets[-1][1] < limit / _BUCKET_COUNT
-            first, size = buckets.pop() if last_has_room else (entry.revision, 0)
-            buckets.append((first, size + len(entry.value)))
-            self._measured_bytes += len(entry.value)
+            first, size = buckets.pop() if last_has_room else (revision, 0)
+            buckets.append((first, size + value_bytes))
+            self._measured_bytes += value_bytes
         while oldest := self._old or self._new:
             _, oldest_bytes = oldest[0]
             if self._measured_bytes - oldest_bytes < limit:

@@ -4,8 +4,10 @@ from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.effects import Effects, sending, sending_local
 from redpaxos.paxos.messages.local import DamageFound
 from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, VoteCopy
-from redpaxos.paxos.storage.damage import DamagedValueError
+from redpaxos.paxos.slots.batch import has_damaged_pack
+from redpaxos.paxos.storage.damage import Damage, DamagedValueError
 from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.paxos.storage.records import Learned
 
 
 def send_vote(caller: str, request: AskCopy, store_reader: StoreReader) -> Effects:
@@ -31,7 +33,7 @@ def send_learned(caller: str, request: AskCopy, store_reader: StoreReader) -> Ef
     horizon = store_reader.horizon(group)
     truncated_end = store_reader.truncated(group)
     try:
-        page = store_reader.learned(group, slot, limit_bytes=0)
+        page = verified_page(group, slot, store_reader)
     except DamagedValueError as error:
         # If the slot was deleted here, the read reached the next one instead.
         copy = LearnedCopy(group, slot, None, horizon, truncated_end, is_damaged=error.damage.slot == slot)
@@ -41,3 +43,11 @@ def send_learned(caller: str, request: AskCopy, store_reader: StoreReader) -> Ef
         found = page[0]
         row = LearnedRow(found.ballot, found.value, found.first_revision, found.command_count, found.notes)
     return sending(caller, LearnedCopy(group, slot, row, horizon, truncated_end))
+
+
+def verified_page(group: str, slot: int, store_reader: StoreReader) -> list[Learned]:
+    """Return the first learned row from this slot on, if any. Raise DamagedValueError if it or a pack is damaged."""
+    page = store_reader.learned(group, slot, limit_bytes=0)
+    if page and has_damaged_pack(page[0].value):
+        raise DamagedValueError(Damage("learned", group, page[0].slot))
+    return page

@@ -19,6 +19,8 @@ A slot only moves down this table, and may skip rows:
 - It becomes a stub when it also has no ids left, but holds a stream's last version or the log's last time.
 - It is deleted when it is truncated and nothing of it has to remain.
 
+The first three forms may be packed (packs.py), and a packed value in reduced form has a label of its own.
+
 Other modules ask the questions below instead of testing for a form. Each answer names every form, so a new form is a
 type error until all questions are answered for it. A question reads only the value's header, unless it says otherwise.
 """
@@ -27,13 +29,15 @@ import zlib
 from enum import Enum, auto
 from typing import assert_never
 
-from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.paxos.slots.batch import decode_skeleton
+from redpaxos.paxos.slots.packs import is_packed
 from redpaxos.paxos.slots.tombstones import decode_compacted
-from redpaxos.paxos.values import Batch, Trim
+from redpaxos.paxos.values import PACKED_LABELS, Batch, Trim
 
 # This is MessagePack's 16-bit array header, which no encoder uses for as few fields as a batch has. A reduced value
 # thus decodes like any batch, and is recognized without decoding.
 _REDUCED_PREFIX = b"\xdc\x00"
+_REDUCED_LABEL = PACKED_LABELS[1]
 # The first byte of a string of bytes in MessagePack, for each size of its length.
 _COMPACTED_PREFIXES = (b"\xc4", b"\xc5", b"\xc6")
 
@@ -60,14 +64,14 @@ def form_by_header(value: bytes) -> Form:
     """Return the form without decoding. A purged value then looks like a chosen one, and a stub looks compacted."""
     if value.startswith(_COMPACTED_PREFIXES):
         return Form.COMPACTED
-    return Form.REDUCED if value.startswith(_REDUCED_PREFIX) else Form.CHOSEN
+    return Form.REDUCED if value.startswith((_REDUCED_PREFIX, _REDUCED_LABEL)) else Form.CHOSEN
 
 
 def form_of(value: bytes) -> Form:
     """Return the exact form, which may require decoding the value."""
     match form := form_by_header(value):
         case Form.CHOSEN | Form.PURGED:
-            return Form.CHOSEN if purge_mark(decode_batch(value)) is None else Form.PURGED
+            return Form.CHOSEN if purge_mark(decode_skeleton(value)) is None else Form.PURGED
         case Form.REDUCED:
             return form
         case Form.COMPACTED | Form.STUB:
@@ -78,6 +82,8 @@ def form_of(value: bytes) -> Form:
 
 def marked_as_reduced(value: bytes) -> bytes:
     """Return an encoded batch with the header of the reduced form."""
+    if is_packed(value):
+        return _REDUCED_LABEL + value[len(_REDUCED_LABEL) :]
     field_count = value[0] & 0x0F
     return b"%b%c%b" % (_REDUCED_PREFIX, field_count, value[1:])
 

@@ -1,7 +1,7 @@
 """Purge, reduce and compact the value of a stored slot.
 
 The results permanently replace chosen values. Only `replica/` knows when that is safe, so an import contract lets no
-other package use this module.
+other package use this module. A packed slot stays packed until all its entries are trimmed.
 """
 
 from collections.abc import Container
@@ -9,7 +9,7 @@ from itertools import compress, islice
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.slots.batch import commands_in, decode_batch, encode_batch
+from redpaxos.paxos.slots.batch import commands_in, decode_skeleton, decode_stored, encode_batch
 from redpaxos.paxos.slots.entries import decode_slot, revisions_of
 from redpaxos.paxos.slots.forms import (
     can_be_executed,
@@ -18,11 +18,12 @@ from redpaxos.paxos.slots.forms import (
     marked_as_reduced,
     purge_mark,
 )
+from redpaxos.paxos.slots.packs import is_packed, pack, packs_of, skeleton_of
 from redpaxos.paxos.slots.placeholders import DROPPED, digest_in, hiding, trimmed_value, trimmed_values
 from redpaxos.paxos.slots.tombstones import CompactedSlot, Tombstone, encode_compacted
 from redpaxos.paxos.storage.reader import StoreReader
 from redpaxos.paxos.storage.records import Learned
-from redpaxos.paxos.values import Action, Append, Command, LogCommand, Tick, Trim
+from redpaxos.paxos.values import Action, Append, Batch, Command, LogCommand, Tick, Trim
 
 # An action without effect takes the place of each dropped one, because notes refer to appends by their index.
 _PLACEHOLDER = Tick(0)
@@ -39,7 +40,7 @@ def without_values(learned: Learned, first_revision: int, store_reader: StoreRea
     by one that hides the trimmed entries from readers. This never drops a Trim that the leader proposed, because such a
     Trim never shares a slot with commands (ProposalQueue.next_batch).
     """
-    batch = decode_batch(learned.value)
+    batch = decode_stored(learned.value, learned.slot)
     if not commands_in(batch):
         return learned.value
     revisions = iter(revisions_of(learned, batch, store_reader))
@@ -69,7 +70,8 @@ def without_values(learned: Learned, first_revision: int, store_reader: StoreRea
     # A Trim beyond the end of the log has no effect, so this one extends at most to the end of the slot's entries.
     # Revision 1 is the lowest, so no id expires.
     actions.append(Trim(min(first_revision, end_revision), first_id_revision=1, chosen_checksum=checksum))
-    value = encode_batch(batch.ballot, tuple(actions), batch.timestamp, batch.time)
+    has_values = learned.command_count > 0 and first_revision < end_revision
+    value = _encoded(batch, actions, is_packing=is_packed(learned.value) and has_values)
     return value if can_be_executed(learned.value) else marked_as_reduced(value)
 
 
@@ -78,7 +80,7 @@ def reduced(learned: Learned, store_reader: StoreReader) -> bytes | None:
 
     The slot must be truncated, and have no trimmed entry (paxos/replica/reducer.py).
     """
-    batch = decode_batch(learned.value)
+    batch = decode_skeleton(learned.value)
     if len(batch.actions) == 1 or not can_be_executed(learned.value):
         return None
     revisions = revisions_of(learned, batch, store_reader)
@@ -96,8 +98,13 @@ def reduced(learned: Learned, store_reader: StoreReader) -> bytes | None:
     actions = [action if is_kept(action) else _PLACEHOLDER for action in batch.actions]
     # Revision 1 is the lowest, so this trims nothing.
     mark = Trim(1, first_id_revision=1, chosen_checksum=chosen_checksum(learned.value, batch))
-    value = marked_as_reduced(encode_batch(batch.ballot, (*actions, mark), batch.timestamp, batch.time))
-    return value if dropped_count or len(value) <= _REDUCED_SHARE * len(learned.value) else None
+    actions.append(mark)
+    value = marked_as_reduced(_encoded(batch, actions, is_packing=False))
+    saved_bytes = len(skeleton_of(learned.value)) - len(value)
+    if not dropped_count and saved_bytes < (1 - _REDUCED_SHARE) * len(learned.value):
+        return None
+    packs = packs_of(learned.value, learned.slot)
+    return marked_as_reduced(_encoded(batch, packs.actions(actions), is_packing=True)) if packs else value
 
 
 def compacted(learned: Learned, store_reader: StoreReader) -> bytes | None:
@@ -106,11 +113,12 @@ def compacted(learned: Learned, store_reader: StoreReader) -> bytes | None:
     The slot must not contain an expired id.
     """
     slot = decode_slot(learned, store_reader)
+    all_values = slot.values[:]
     tombstones: list[Tombstone] = []
     end = 0
     for index in compress(range(len(slot.ids)), slot.ids):
         count = slot.counts[index]
-        values = trimmed_values(slot.values[index : index + (count or 1)])
+        values = trimmed_values(all_values[index : index + (count or 1)])
         tail_digest = digest_in(values[-1]) if count > 1 else 0
         digest = digest_in(values[0])
         tombstones.append(Tombstone(index - end, slot.ids[index], digest, count, tail_digest, slot.dues[index]))
@@ -124,7 +132,7 @@ def stub(learned: Learned) -> bytes:
 
 
 def _compacted(learned: Learned, tombstones: list[Tombstone], skipped_count: int) -> bytes:
-    batch = decode_batch(learned.value)
+    batch = decode_skeleton(learned.value)
     checksum = chosen_checksum(learned.value, batch)
     end_revision = learned.first_revision + learned.command_count
     return encode_compacted(
@@ -137,9 +145,15 @@ def without_erased(learned: Learned, erased: Container[int], store_reader: Store
 
     The checksum of the chosen value is dropped too, because it would confirm a guess.
     """
-    batch = decode_batch(learned.value)
+    batch = decode_stored(learned.value, learned.slot)
     revisions = revisions_of(learned, batch, store_reader)
     actions = list(hiding(batch, revisions, erased.__contains__))
     mark = actions.pop() if purge_mark(batch) is not None else Trim(1, first_id_revision=1)
     actions.append(replace(mark, chosen_checksum=0))
-    return marked_as_reduced(encode_batch(batch.ballot, tuple(actions), batch.timestamp, batch.time))
+    return marked_as_reduced(_encoded(batch, actions, is_packing=is_packed(learned.value)))
+
+
+def _encoded(batch: Batch, actions: list[Action], *, is_packing: bool) -> bytes:
+    """Return the value of a batch with other actions."""
+    fields = batch.ballot, tuple(actions), batch.timestamp, batch.time
+    return pack(Batch(*fields)) if is_packing else encode_batch(*fields)
