@@ -16,6 +16,7 @@ from redpaxos.testing.inbox import Inbox
 from tests.helpers.cluster import DEADLINE_SECONDS, eventually
 from tests.helpers.monitored_nodes import metric
 from tests.helpers.nats_server import EXAMPLES, NatsServer
+from tests.helpers.packs import readable_content
 from tests.helpers.reply_channel import answer_to
 from tests.helpers.servers import RedisServer, free_port
 
@@ -99,7 +100,7 @@ def test_a_published_lookup_and_the_metrics_show_a_waiting_value(cluster):
 def test_no_file_has_a_value_after_its_erasure_and_a_wipe(cluster):
     def found():
         files = (file for node in cluster.roles for file in cluster.data_directory(node).rglob("*") if file.is_file())
-        content = b"".join(file.read_bytes() for file in files)
+        content = b"".join(map(readable_content, files))
         return {name for name in names if f"PRIVATE {name}".encode() in content}
 
     names = {"waiting", "cancelled", "released", "refused", "kept"}

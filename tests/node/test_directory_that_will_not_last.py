@@ -11,6 +11,7 @@ from redpaxos.admin.replicas import complete_replicas, replica_warnings
 from redpaxos.node import mounts
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
 from tests.helpers.cluster import eventually
+from tests.helpers.packs import files_with
 
 MOUNTS = {
     "tmpfs": ("/", "tmpfs"),
@@ -100,5 +101,6 @@ def test_a_wipe_needs_a_lasting_copy_and_reaches_the_other_files_too(start, tmp_
         client.wipe(timeout=SECONDS)
     learner = start(Learner, "l1", "disk")
     eventually(lambda: learner.report()["slots"])
+    assert files_with(b"PRIVATE", tmp_path.rglob("*.sqlite3*"))
     assert client.wipe(timeout=SECONDS) == ["a1", "l1", "p1"]
-    assert [file for file in tmp_path.rglob("*.sqlite3*") if b"PRIVATE" in file.read_bytes()] == []
+    assert files_with(b"PRIVATE", tmp_path.rglob("*.sqlite3*")) == []

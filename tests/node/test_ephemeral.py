@@ -17,6 +17,7 @@ from redpaxos.node import ephemeral as directories
 from redpaxos.node import mounts
 from redpaxos.storage.error_messages import as_storage_error
 from tests.helpers.cluster import DEADLINE_SECONDS, eventually
+from tests.helpers.packs import files_with
 from tests.helpers.reports import answer
 
 
@@ -187,8 +188,9 @@ def test_a_lasting_learner_is_missed_until_it_is_retired_and_a_wipe_reaches_runn
     retire(client, ["l1"], DEADLINE_SECONDS)
     assert missed() == []
     client.erase([1])
+    assert files_with(b"PRIVATE", tmp_path.rglob("*.sqlite3*"))
     assert client.wipe(timeout=DEADLINE_SECONDS) == [actor.name for actor in running]
-    assert [file for file in tmp_path.rglob("*.sqlite3*") if b"PRIVATE" in file.read_bytes()] == []
+    assert files_with(b"PRIVATE", tmp_path.rglob("*.sqlite3*")) == []
 
 
 @pytest.mark.slow

@@ -56,6 +56,7 @@ def test_no_invariant_breaks_and_the_core_progresses(scheduler: str, run_count: 
     assert summary.violations == {}
     assert summary.run_count == run_count
     assert summary.chosen_count > 4 * summary.run_count
+    assert summary.packed_count > 0
     assert set(summary.fired) <= set(FAULTS) | set(CONSEQUENCES)
 
 

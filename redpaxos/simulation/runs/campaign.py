@@ -35,6 +35,7 @@ class Totals(Struct):
     virtual_seconds: float = 0.0
     slowest_recovery_seconds: float = 0.0
     chosen_count: int = 0
+    packed_count: int = 0
     fired: Counter[str] = field(default_factory=Counter)
     outcomes: Counter[str] = field(default_factory=Counter)
     # The violations by seed.
@@ -47,6 +48,7 @@ class Totals(Struct):
         self.virtual_seconds += other.virtual_seconds
         self.slowest_recovery_seconds = max(self.slowest_recovery_seconds, other.slowest_recovery_seconds)
         self.chosen_count += other.chosen_count
+        self.packed_count += other.packed_count
         self.fired.update(other.fired)
         self.outcomes.update(other.outcomes)
         self.violations |= other.violations
@@ -125,6 +127,7 @@ def summarize(seed: int, result: Result) -> Totals:
         virtual_seconds=result.virtual_seconds,
         slowest_recovery_seconds=result.recovery_seconds if result.violation is None else 0.0,
         chosen_count=result.chosen_count,
+        packed_count=result.packed_count,
         fired=result.fired,
         outcomes=result.outcomes,
         violations={} if result.violation is None else {seed: result.violation},

@@ -28,6 +28,7 @@ from redpaxos.paxos.settings import Settings, shared_values
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Command, Upgrade
 from tests.helpers.node_context import FIRST, context, empty_store, end_cycle, started
+from tests.helpers.packs import unpacked_text
 
 DAY = 24 * 60 * 60 * 1000
 
@@ -85,7 +86,9 @@ class Node:
         return page if isinstance(page, LogStart) else [(entry.revision, entry.id) for entry in page.entries]
 
     def stored(self):
-        return b"".join(slot.value for slot in self.store.learned(LOG, 0, 1 << 20))
+        """Return the bytes of all slots, followed by the values in their packs."""
+        content = b"".join(slot.value for slot in self.store.learned(LOG, 0, 1 << 20))
+        return content + unpacked_text(content)
 
     def learn_from(self, other):
         self.receive(other.receive(AskChosen(self.replica.next_slot), "a1")[0])
