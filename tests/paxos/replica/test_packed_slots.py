@@ -125,9 +125,9 @@ def test_a_leader_packs_a_burst_once_every_node_can_read_it(release, is_expected
     while leader.replica.backlog:
         effects = end_cycle(leader.store, leader.roles, leader.roles.work())
     assert [is_packed(row.value) for row in rows(leader).values()] == [is_expected]
-    assert [(each.json_channel, 1 + len(each.more)) for each in effects.announce] == [
-        ("reply:me", 100),
+    assert sorted((each.json_channel, 1 + len(each.more)) for each in effects.announce) == [
         ("chosen", 100),
+        ("reply:me", 100),
     ]
     assert all(b"order 0 " in each.payload for each in effects.announce)
 
