@@ -50,16 +50,28 @@ def _rows_of(content):
     return b"".join(parts)
 
 
-def packed_content(file):
+def with_unpacked(content):
+    """Return these bytes, followed by the values in their packs."""
+    return content + b"\n" + unpacked_text(content)
+
+
+def _in_packs(content):
     """Return the values in a file's packs: those in the rows of a database, and those in any free space or journal."""
-    content = file.read_bytes()
     rows = _rows_of(content) if content.startswith(b"SQLite format") else b""
     return unpacked_text(content) + b"\n" + unpacked_text(rows)
 
 
+def file_with_unpacked(content):
+    """Return all that someone who knows the format can read in a file with this content."""
+    return content + b"\n" + _in_packs(content)
+
+
+def packed_content(file):
+    return _in_packs(file.read_bytes())
+
+
 def readable_content(file):
-    """Return all that someone who knows the format can read in a file."""
-    return file.read_bytes() + b"\n" + packed_content(file)
+    return file_with_unpacked(file.read_bytes())
 
 
 def files_with(text, files, read=readable_content):

@@ -28,7 +28,7 @@ from redpaxos.paxos.settings import Settings, shared_values
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Command, Upgrade
 from tests.helpers.node_context import FIRST, context, empty_store, end_cycle, started
-from tests.helpers.packs import unpacked_text
+from tests.helpers.packs import with_unpacked
 
 DAY = 24 * 60 * 60 * 1000
 
@@ -87,8 +87,7 @@ class Node:
 
     def stored(self):
         """Return the bytes of all slots, followed by the values in their packs."""
-        content = b"".join(slot.value for slot in self.store.learned(LOG, 0, 1 << 20))
-        return content + unpacked_text(content)
+        return with_unpacked(b"".join(slot.value for slot in self.store.learned(LOG, 0, 1 << 20)))
 
     def learn_from(self, other):
         self.receive(other.receive(AskChosen(self.replica.next_slot), "a1")[0])

@@ -1,7 +1,8 @@
 """Check that a rewritten row keeps all other values, and that a wiped node has no erased or trimmed value.
 
-The search ignores the structure of the data, so it also finds duplicate commands and votes that were never chosen. A
-value is exempt only if an entry that remains has it too, or if it is proposed again after the wipe has begun.
+The search ignores the structure of the data, so it also finds duplicate commands and votes that were never chosen. It
+decompresses every pack that it finds. A value is exempt only if an entry that remains has it too, or if it is proposed
+again after the wipe has begun.
 """
 
 import zlib
@@ -15,6 +16,7 @@ from redpaxos.paxos.values import ERASED
 from redpaxos.simulation.world.disks import SimulatedStorage
 from redpaxos.simulation.world.file_system import read_files
 from redpaxos.simulation.world.real_stores import RealStoreDisk
+from tests.helpers.packs import file_with_unpacked, with_unpacked
 from tests.simulation.erasures.hiding import SURVIVAL
 from tests.simulation.erasures.plans import VALUE
 
@@ -55,7 +57,7 @@ class RowChecker:
             fail(SURVIVAL, f"{disk.node} rewrites slot {record.slot} as {decode_batch(record.value)}")
         if form_by_header(record.value) is Form.REDUCED and record.slot >= self._truncated[disk.key]:
             fail(SURVIVAL, f"{disk.node} may have to replay the reduced slot {record.slot}")
-        if ERASED in record.value:
+        if ERASED in with_unpacked(record.value):
             self._fired[f"wiped slot {type(record).__name__.lower()}"] += 1
             if purge_mark(decode_batch(record.value)) == zlib.crc32(self._log.slots[record.slot].value):
                 fail(WIPING, f"{disk.node} keeps the checksum of slot {record.slot}, which confirms a guess")
@@ -81,7 +83,9 @@ class WipeChecker:
         values -= {
             text for each in entries if each.revision not in self._revisions for text in VALUE.findall(each.value)
         }
-        values -= {value for _, batch in self._votes() - self._earlier_votes for value in VALUE.findall(batch)}
+        values -= {
+            value for _, batch in self._votes() - self._earlier_votes for value in VALUE.findall(with_unpacked(batch))
+        }
         for disk in (disk for node in nodes for disk in node.disks.values()):
             for place, content in _contents(disk):
                 if found := values.intersection(VALUE.findall(content)):
@@ -92,9 +96,10 @@ class WipeChecker:
 def _contents(disk):
     """Yield the files of a disk, or else its rows, even if they are damaged or its node is down."""
     if isinstance(disk, RealStoreDisk):
-        yield from read_files(disk._path.parent).items()  # noqa: SLF001
+        files = read_files(disk._path.parent)  # noqa: SLF001
+        yield from ((name, file_with_unpacked(content)) for name, content in files.items())
         return
     store = SimulatedStorage(disk, disk._batches)  # noqa: SLF001
     for kind, groups in (("vote", store._votes), ("row", store._learned)):  # noqa: SLF001
         for slot, record in groups[LOG].by_slot.items() if LOG in groups else ():
-            yield f"the {kind} in slot {slot}", record.value
+            yield f"the {kind} in slot {slot}", with_unpacked(record.value)
