@@ -6,7 +6,7 @@ from itertools import islice
 
 import pytest
 
-import redpaxos
+from redpaxos.errors import ConfigurationError
 from redpaxos.paxos.consensus import log_proposer
 from redpaxos.rpc import selection_reader
 from redpaxos.testing import LocalCluster
@@ -20,7 +20,10 @@ WITHOUT_ZSTD = "import sys; sys.modules['_zstd'] = sys.modules['compression.zstd
 @pytest.fixture
 def client():
     with LocalCluster("memory", members=["n1"]) as nodes:
-        yield nodes.connect(timeout=60)
+        connected = nodes.connect(timeout=60)
+        # The first slot of a log sets its release, and is never packed.
+        connected.kv.put("key", "value")
+        yield connected
 
 
 def counted(monkeypatch, module, name):
@@ -59,9 +62,9 @@ def test_without_zstd_a_client_writes_but_says_why_it_cannot_read_the_log_or_run
     monkeypatch.setitem(sys.modules, "compression.zstd", None)
     assert client.propose("tea", stream="orders").revision == 1
     assert [entry.value for entry in client.stream("orders").read()] == ["tea"]
-    with pytest.raises(redpaxos.ConfigurationError, match=r"reading the log needs the module compression\.zstd"):
+    with pytest.raises(ConfigurationError, match=r"reading the log needs the module compression\.zstd"):
         list(client.log())
-    with pytest.raises(redpaxos.ConfigurationError, match=r"a worker needs the module compression\.zstd"):
+    with pytest.raises(ConfigurationError, match=r"a worker needs the module compression\.zstd"):
         client.consumer("kitchen").run(print, follow=False)
 
 

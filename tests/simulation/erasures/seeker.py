@@ -65,6 +65,7 @@ class Seeker:
         reads = (
             partial(ReadLog, first_revision=entry.revision, waits=True),
             partial(ReadSelection, selection=Selection(entry.version or entry.revision, 3, entry.stream), waits=True),
+            partial(ReadSelection, selection=Selection(max(1, entry.revision - 1), takes_slots=True), waits=True),
             partial(ReadSlots, first_slot=entry.slot),
             partial(ReadBackup, backup=1, section=Section.LOG, position=entry.revision, release=RELEASE),
         )
