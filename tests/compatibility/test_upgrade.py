@@ -13,6 +13,7 @@ from redpaxos.paxos.storage.formats import KEPT_RELEASES, RELEASE
 from tests.compatibility.consuming import consuming
 from tests.helpers.cluster import LAYOUTS, Cluster, eventually
 from tests.helpers.load import Load, working
+from tests.helpers.packs import burst, files_with, packed_content
 from tests.helpers.releases import MINOR
 
 pytestmark = [
@@ -53,6 +54,16 @@ def use(old):
         yield True
 
 
+def require_burst(cluster, client, old, word, *, is_packed):
+    """Append values that a leader would pack, and read them with a client of each release."""
+    values = burst(word, 300)
+    first = client.propose_many(values, id=word, timeout=60)[0].revision
+    assert [entry.value for entry in client.log(first, limit=300, timeout=60)] == values
+    assert old(f"[entry.value for entry in client.log({first}, limit=300, timeout=60)]") == values
+    files = [file for node in cluster.roles for file in cluster.data_directory(node).rglob("*.sqlite3*")]
+    assert bool(files_with(values[0].encode(), files, packed_content)) == is_packed
+
+
 def restart(cluster, client, node, await_more, release=None):
     assert cluster.terminate(node) == 0
     cluster.start(node, release=release)
@@ -71,6 +82,7 @@ def test_a_rolling_upgrade_loses_nothing_and_old_clients_keep_working(redis_serv
         cluster.client() as client,
         previous_release.client(cluster) as old,
         previous_release.client(cluster) as worker,
+        previous_release.client(cluster) as reader,
     ):
         cluster.start(release=previous_release)
         old(BEGIN, name="old", read=0)
@@ -81,10 +93,13 @@ def test_a_rolling_upgrade_loses_nothing_and_old_clients_keep_working(redis_serv
             restart(cluster, client, leader, await_more)
             eventually(lambda: client.transfer_lead(leader))
             await_more(3)
+            require_burst(cluster, client, reader, "early", is_packed=False)
             restart(cluster, client, leader, await_more, previous_release)
             for node in cluster.roles:
                 restart(cluster, client, node, await_more)
             await_cluster_version(client, RELEASE)
+            await_more(3)
+            require_burst(cluster, client, reader, "late", is_packed=True)
             cluster.kill_leader(client)
             await_more(3)
         load.require_nothing_lost(cluster)
@@ -114,6 +129,7 @@ def test_the_previous_release_reopens_every_directory_while_the_cluster_version_
         with working(load.propose, load.add, partial(use, old)) as await_more:
             for node in cluster.roles:
                 restart(cluster, client, node, await_more)
+        require_burst(cluster, client, old, "held", is_packed=False)
 
         # A stopped replica leaves a snapshot, and the killed processes leave their journals.
         assert cluster.terminate(cluster.replicas[-1]) == 0

@@ -74,8 +74,10 @@ class Load:
         """Require that all running nodes have the same log, and that every acknowledged write is in it once."""
         first, *others = cluster.logs(self._client)
         assert all(log == first for log in others)
-        revisions = {decision.id: decision.revision for decision in first}
-        assert len(revisions) == len(first), "a write executed twice"
+        # Only the first entry of a list has an id.
+        with_ids = [decision for decision in first if decision.id]
+        revisions = {decision.id: decision.revision for decision in with_ids}
+        assert len(revisions) == len(with_ids), "a write executed twice"
         assert self.acknowledged.items() <= revisions.items()
         counter = self._client.kv.get("counter")
         assert counter is not None
