@@ -10,6 +10,7 @@ import pytest
 import redpaxos.asyncio
 from redpaxos import HistoryLostError
 from tests.helpers.cluster import Cluster
+from tests.helpers.packs import readable_content
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]
 
@@ -20,7 +21,7 @@ def secrets_in(directory):
     found = set()
     for file in directory.rglob("*.sqlite3*"):
         with suppress(FileNotFoundError):
-            content = file.read_bytes()
+            content = readable_content(file)
             found.update(secret for secret in SECRETS if f"{secret}-SECRET".encode() in content)
     return found
 

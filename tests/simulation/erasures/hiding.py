@@ -8,14 +8,16 @@ acknowledged before its start, for two seconds. The general checkers ensure that
 from functools import cache
 
 import msgspec
+from msgspec.structs import replace
 
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.headers import bare, has_headers, join
 from redpaxos.paxos.messages.backups import BackupPage
 from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.log import SlotsPage
+from redpaxos.paxos.messages.log import SelectedPage, SlotsPage
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.slots.batch import commands_in, decode_batch
+from redpaxos.paxos.slots.packed_pages import unpacked
 from redpaxos.paxos.values import ERASED
 from redpaxos.simulation.world.cluster import PRODUCTION
 
@@ -106,6 +108,9 @@ class HidingChecker:
 
     def _check_message(self, node, message):
         path = type(message).__name__
+        if isinstance(message, SelectedPage):
+            # A reader can also unpack the values that it has not selected.
+            message = unpacked(replace(message, slots=tuple(replace(slot, omitted=()) for slot in message.slots)))
         values = [(entry.revision, entry.value) for entry in getattr(message, "entries", ())]
         if isinstance(message, Heartbeat) and (actor := replica_actor(node)):
             actor.has_heartbeat |= not message.is_recovering
