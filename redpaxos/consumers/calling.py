@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from redpaxos.consumers.backlog import Call
 from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.handlers import (
-    UNANSWERED,
+    UnansweredError,
     UnusableHandlerError,
     await_result,
     has_lost_process,
@@ -78,7 +78,7 @@ class Handler:
     def is_blamed(self, error: BaseException) -> bool:
         """Return whether a fatal error counts as an attempt. On the main thread, a signal may have caused an exit."""
         if isinstance(error, pykka.ActorDeadError):
-            return self.blames_entries and (str(error).endswith(UNANSWERED) or not self.is_stopping)
+            return self.blames_entries and (isinstance(error, UnansweredError) or not self.is_stopping)
         is_external = isinstance(error, KeyboardInterrupt | UnusableHandlerError) or is_test_failure(error)
         return not is_external and threading.current_thread() is not threading.main_thread()
 

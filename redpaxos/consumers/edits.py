@@ -6,11 +6,12 @@ from time import monotonic
 
 from msgspec.structs import replace
 
-from redpaxos.consumers.keys import BATCH_COUNT, ConsumerKeys, StreamKey, TooLargeError
+from redpaxos.consumers.keys import BATCH_COUNT, ConsumerKeys, StreamKey
 from redpaxos.errors import NotDoneError
 from redpaxos.locks.holding import Holding
 from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Straggler, Tally
 from redpaxos.rpc.futures import TimeBudget
+from redpaxos.rpc.refusals import TooLargeError
 
 Edit = Callable[[Record, dict[str, Straggler]], dict[str, Straggler]]
 """Gets a consumer's record and some of its streams, and returns the new states of those that it changes."""

@@ -2,18 +2,18 @@
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable
+from contextlib import suppress
 from functools import partial
 
 from redpaxos.consumers.failures import FailureLog
 from redpaxos.consumers.job import Job
-from redpaxos.consumers.keys import BATCH_COUNT, StreamKey, TooLargeError
+from redpaxos.consumers.keys import BATCH_COUNT, StreamKey
 from redpaxos.consumers.redaction import gone_among, redacted
 from redpaxos.consumers.shares import unsaved_in
-from redpaxos.errors import RejectedError
 from redpaxos.locks.holding import Holding
 from redpaxos.paxos.machines.kv.consumers import Record, Straggler, Summary, Tally
-from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.machines.kv.stored_consumers import StoredConsumer
+from redpaxos.rpc.refusals import OverQuotaError, TooLargeError
 
 Changes = dict[str, Straggler | None]
 type Edited = tuple[str, Straggler | None, Straggler]
@@ -84,12 +84,9 @@ class Mirror:
         # At the limit of hidden records, a transaction is refused as a whole if it creates a key.
         existing = [name for name, key in keys.items() if key is not None and key != changes[name]]
         missing = [name for name, key in keys.items() if key is None and changes[name] is not None]
-        try:
+        with suppress(OverQuotaError):
             if not (self._write(stored, existing, changes, known) and self._write(stored, missing, changes, known)):
                 return None
-        except RejectedError as error:
-            if NO_ROOM not in str(error):
-                raise
         self._log_parked(record, missing, changes, known)
         return {name: each for name in missing if (each := changes[name]) is not None}
 

@@ -2,6 +2,7 @@
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
 from redpaxos.paxos.messages.reads import RESTORING
+from redpaxos.rpc.refusals import OverQuotaError
 
 _SHOWN_BYTES = 100
 
@@ -27,12 +28,6 @@ def outcome_of(error: RedpaxosError) -> str:
     return {"TRYAGAIN": "not_done", "UNKNOWN": "unknown"}.get(_code_of(error), "rejected")
 
 
-def is_over_quota(error: RedpaxosError) -> bool:
-    """Return whether the cluster has rejected a write because its quota is used up."""
-    # Only this text identifies the error. It never changes, because all replicas must return the same result.
-    return isinstance(error, RejectedError) and "beyond the cluster's quota" in str(error)
-
-
 def shown(word: bytes) -> str:
     """Quote and truncate a client's argument for an error message."""
     return ascii(word[:_SHOWN_BYTES].decode(errors="replace"))
@@ -47,4 +42,4 @@ def _code_of(error: RedpaxosError) -> str:
         case NotDoneError():
             return "TRYAGAIN"
         case _:
-            return "OOM" if is_over_quota(error) else "ERR"
+            return "OOM" if isinstance(error, OverQuotaError) else "ERR"

@@ -31,8 +31,8 @@ from redpaxos.once.keys import Key
 from redpaxos.once.record import JobRecord, LockedRecord, now_ms
 from redpaxos.once.results import WHY_AT_QUOTA, ResultCodec
 from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS
-from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.rpc.futures import checked_seconds
+from redpaxos.rpc.refusals import OverQuotaError
 
 type IfDied = Literal["repeat", "raise"]
 
@@ -251,7 +251,7 @@ class Job:
                 self._end(record)
                 break
             except RejectedError as error:  # The record is too large for the cluster, so try the next, shorter one.
-                is_at_quota = str(error).startswith(NO_ROOM)
+                is_at_quota = isinstance(error, OverQuotaError)
         return result
 
     def _end_without_result(self, record: JobRecord, why: str) -> None:

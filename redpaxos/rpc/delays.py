@@ -9,8 +9,8 @@ from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.messages.log import CheckDelays, Delay, DelayMany, DelaysChecked, DelayStatus
 from redpaxos.paxos.messages.wire import WireMessage
-from redpaxos.rpc.commands import refusal_error
 from redpaxos.rpc.engine import Engine
+from redpaxos.rpc.refusals import rejected_error, why_unknown
 
 _REPEAT_SECONDS = 0.5
 
@@ -72,10 +72,10 @@ def accepted(engine: Engine, request: Delay, answer: DelayStatus | None, seconds
     """Return an answer that is no refusal. Otherwise raise RejectedError or OutcomeUnknownError."""
     if answer is None:
         raise _unknown(engine, request, f"no answer within {seconds} s")
-    if answer.reason.startswith("unknown: "):
-        raise engine.connection.unknown_outcome(answer.reason.removeprefix("unknown: "), request.id)
+    if cause := why_unknown(answer.reason):
+        raise engine.connection.unknown_outcome(cause, request.id)
     if answer.reason:
-        raise refusal_error(answer.reason, answer.status)
+        raise rejected_error(answer.reason, answer.status)
     return answer
 
 

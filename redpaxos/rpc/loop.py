@@ -18,6 +18,7 @@ from typing import Any
 
 from redpaxos.errors import CLOSED, NotDoneError, RedpaxosError
 from redpaxos.rpc.futures import Reply, log_failure
+from redpaxos.rpc.refusals import ClientClosedError
 
 type Work[T] = Coroutine[None, None, T]
 type Timer = list[Any]
@@ -60,13 +61,13 @@ class Loop:
         """Cancel another task, unless it has finished. Its `finally` blocks run, and must not await anything."""
         if (work := self._tasks.pop(task, None)) is not None:
             work.close()
-            task.finish(error=NotDoneError(CLOSED if self.is_closed else "the call was abandoned"))
+            task.finish(error=ClientClosedError(CLOSED) if self.is_closed else NotDoneError("the call was abandoned"))
 
     def close(self) -> None:
         """Stop all tasks. NotDoneError is thrown into each task, so that it can report the outcome of its request."""
         self.is_closed = True
         for task in list(self._tasks):
-            self._step(task, NotDoneError(CLOSED))
+            self._step(task, ClientClosedError(CLOSED))
             self.cancel(task)  # The task may have caught the error and be waiting again.
         self._timers.clear()
 

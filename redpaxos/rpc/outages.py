@@ -7,6 +7,7 @@ from datetime import timedelta
 from redpaxos.errors import NotDoneError
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, FOREVER_SECONDS, TIMEOUT_SECONDS, can_wait
+from redpaxos.rpc.refusals import public_type
 from redpaxos.rpc.thread import ClientThread
 
 log = logging.getLogger("redpaxos")
@@ -26,7 +27,7 @@ def read_within[T](thread: ClientThread, timeout: float | timedelta, read: Calla
         try:
             return read(seconds)
         except NotDoneError as error:
-            is_silence = type(error) is NotDoneError  # A subclass, such as OtherClusterError, is not retried.
+            is_silence = public_type(error) is NotDoneError  # OtherClusterError, for example, is not retried.
             if not is_silence or thread.is_closing or not can_wait():
                 raise
             if not has_warned:

@@ -12,11 +12,11 @@ from contextlib import suppress
 
 from redpaxos.errors import NotDoneError, OtherClusterError, RejectedError
 from redpaxos.paxos.groups import LOG, decides_members
-from redpaxos.paxos.messages.wire import NO_LOG, NO_QUORUM, OVERLOADED
 from redpaxos.paxos.retry import backoff
 from redpaxos.rpc.commands import Commands, Committed
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, leads
 from redpaxos.rpc.loop import Loop, Work
+from redpaxos.rpc.refusals import OverloadedError, UnavailableError
 
 _LONGEST_PAUSE_SECONDS = 1.0
 # The least time that a retry must have if the quorum has just returned.
@@ -56,9 +56,8 @@ class Retries:
             began = loop.now
             try:
                 return await call(timeout)
-            except NotDoneError as error:
-                is_temporary = str(error) in (NO_QUORUM, NO_LOG, OVERLOADED)
-                if not is_temporary or decides_members(group):
+            except UnavailableError as error:
+                if decides_members(group):
                     raise
                 refusal = error
             refusal_seconds = max(_REFUSAL_SECONDS, factor * (loop.now - began))
@@ -78,7 +77,7 @@ class Retries:
         await loop.sleep(min(deadline, loop.now + pause_seconds))
         has_recovered = False
         while loop.now < deadline and not await self._has_quorum(group, min(deadline, loop.now + pause_seconds)):
-            has_recovered = str(refusal) != OVERLOADED
+            has_recovered = not isinstance(refusal, OverloadedError)
             pause_seconds = backoff(pause_seconds, _LONGEST_PAUSE_SECONDS)
         if deadline - loop.now < (_COMMIT_SECONDS if has_recovered else refusal_seconds):
             raise refusal

@@ -6,19 +6,20 @@ revision of that write as the cursor. If the quota is used up, one transaction w
 SCAN reads it from the store's history.
 """
 
+from contextlib import suppress
 from typing import NamedTuple
 
-from redpaxos.errors import RejectedError
 from redpaxos.gateway import limits, resp
 from redpaxos.gateway.contents import from_value
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.names import CURSORS, database_prefix
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.patterns import Glob
-from redpaxos.gateway.refusals import RefusalError, is_over_quota
+from redpaxos.gateway.refusals import RefusalError
 from redpaxos.kv import Append, Delete, Expiring, Put, Range, Transaction, Written, appended_key
 from redpaxos.paxos.machines.kv.messages import PAGE_COUNT
 from redpaxos.rpc.kv_messages import expect
+from redpaxos.rpc.refusals import OverQuotaError
 
 _SCAN_COUNT = 100
 """The maximum number of keys in a SCAN reply. It is below the limit on a command's keys."""
@@ -80,12 +81,9 @@ async def flush(store: LoopStore, caller: Caller, words: list[bytes]) -> bytes:
 
 async def _save_cursor(store: LoopStore, caller: Caller, name: str) -> int:
     """Return a new cursor that resumes after this name."""
-    try:
+    with suppress(OverQuotaError):
         note = Expiring(Append(CURSORS, name.encode()), limits.CURSOR_SECONDS)
         return expect(await store.execute(caller, note), Written).revision
-    except RejectedError as error:
-        if not is_over_quota(error):
-            raise
     branch = await store.transact(caller, Transaction((), (Put(CURSORS, name.encode()), Delete(CURSORS)), ()))
     return branch.revision
 

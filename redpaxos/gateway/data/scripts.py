@@ -4,17 +4,18 @@ import asyncio
 import hashlib
 import time
 from collections import OrderedDict
+from contextlib import suppress
 from dataclasses import dataclass
 
-from redpaxos.errors import RedpaxosError, RejectedError
+from redpaxos.errors import RedpaxosError
 from redpaxos.gateway import limits
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.names import SCRIPTS
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.embedded_redis.batches import EmbeddedRedis
 from redpaxos.gateway.embedded_redis.computation import Computation, Instruction
-from redpaxos.gateway.refusals import is_over_quota
 from redpaxos.kv import Expiring, Put
+from redpaxos.rpc.refusals import OverQuotaError
 
 _SHA_LENGTH = 40
 _OVERHEAD_BYTES = 200
@@ -54,13 +55,10 @@ class Scripts:
         sha = self.remember(script)
         known = self._by_sha[sha]
         known.is_loaded = True
-        try:
+        # A library loads the script that releases its lock, which must work in a full store too. This gateway has
+        # cached the script, and any other replies NOSCRIPT, so the library loads it there.
+        with suppress(OverQuotaError):
             await self._save(caller, sha, known)
-        except RejectedError as error:
-            # A library loads the script that releases its lock, which must work in a full store too. This gateway has
-            # cached the script, and any other replies NOSCRIPT, so the library loads it there.
-            if not is_over_quota(error):
-                raise
         return reply
 
     async def find(self, caller: Caller, sha: bytes) -> bytes | None:

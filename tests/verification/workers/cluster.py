@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
-from redpaxos.errors import HistoryLostError, NotDoneError, OutcomeUnknownError, RejectedError
+from redpaxos.errors import HistoryLostError, NotDoneError, OutcomeUnknownError
 from redpaxos.locks.claims import guard_for
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.machines.kv.conditions import holds
@@ -16,6 +16,7 @@ from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.paxos.machines.kv.messages import Branch, Change, Delete, Item, Put, Transaction
 from redpaxos.paxos.machines.kv.quota import NO_ROOM
 from redpaxos.paxos.values import ERASED, Entry
+from redpaxos.rpc.refusals import OverQuotaError
 from tests.verification.workers.loop import Bell, Process
 
 NAME = "billing"
@@ -157,7 +158,7 @@ class Store:
         except NotDoneError:
             raise OutcomeUnknownError("no node answers", "") from None
         if branch is None:
-            raise RejectedError(NO_ROOM)
+            raise OverQuotaError(NO_ROOM)
         return branch
 
     def delay(self, transaction):
