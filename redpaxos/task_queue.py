@@ -25,7 +25,6 @@ from redpaxos.decisions import Decision, to_datetime
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.paxos.headers import bare
 from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard
-from redpaxos.paxos.releases import WORKER_RELEASE
 from redpaxos.rpc.arguments import to_json
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, TIMEOUT_SECONDS, Reply
 from redpaxos.rpc.log_reader import LogReader
@@ -101,7 +100,6 @@ class TaskQueue:
         client = self.client
         if self._keys.exists(timeout):
             return
-        self._keys.thread.require_release(WORKER_RELEASE, "a task queue", self._keys.thread.seconds(timeout))
         is_new = not client.stream(self.stream).last_version(timeout=timeout)
         start = client.first_revision(timeout=timeout) if is_new else client.end_revision(timeout=timeout)
         self._keys.create(Record(self.stream, [Shard(start)] * SHARD_COUNT, True, seeks_start=is_new), timeout)

@@ -9,7 +9,6 @@ from contextlib import closing
 import pykka
 import pytest
 
-from redpaxos import RejectedError
 from redpaxos.actors import Acceptor, Learner, Proposer
 from redpaxos.consumers import clock
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
@@ -113,14 +112,3 @@ def test_the_failure_of_a_returned_future_reaches_the_test(network, redpaxos_act
         learner.consume("books", Cook.start(on_receive=passes[kind]), attempts=1)
         eventually(lambda: redpaxos_actor_errors)
     assert isinstance(redpaxos_actor_errors.pop(), ValueError)
-
-
-def test_a_learner_whose_worker_awaits_only_the_upgrade_is_ready(redpaxos_network, address, caplog, monkeypatch):
-    def refuse(*_):
-        raise RejectedError("the cluster version is 0.12")
-
-    Acceptor.start(redpaxos_network, 1, [1])
-    Proposer.start(redpaxos_network, 1, [1]).append("tea", timeout=SECONDS)
-    monkeypatch.setattr("redpaxos.rpc.thread.ClientThread.require_release", refuse)
-    Learner.start(redpaxos_network, 1, [1], http=address).consume("books", Cook.start(on_receive=id))
-    eventually(lambda: "waiting for the cluster's upgrade" in caplog.text and get(address, "/ready") == "ok")

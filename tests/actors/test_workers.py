@@ -66,13 +66,13 @@ def test_the_next_learner_resumes_and_the_decree_is_not_delivered(network, propo
 
 def test_a_worker_waits_for_its_cluster_and_warns_once(network, monkeypatch, caplog):
     attempts = []
-    require_release = ClientThread.require_release
+    await_cluster = ClientThread.await_cluster
 
-    def impatient(thread, release, what, timeout):
-        attempts.append(what)
-        require_release(thread, release, what, 0.01 if len(attempts) < 4 else timeout)
+    def impatient(thread, timeout):
+        attempts.append(timeout)
+        await_cluster(thread, 0.01 if len(attempts) < 4 else timeout)
 
-    monkeypatch.setattr(ClientThread, "require_release", impatient)
+    monkeypatch.setattr(ClientThread, "await_cluster", impatient)
     got = SimpleQueue()
     Learner.start(network, 1, [1]).consume("books", Calls.start(got.put), batch=10)
     eventually(lambda: len(attempts) >= 4)

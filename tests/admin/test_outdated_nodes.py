@@ -8,9 +8,9 @@ from redpaxos.paxos.settings import Settings, shared_values
 from tests.helpers.reports import answers
 
 OLD = {"release": 9, "highest_release": 9, "cluster_release": 9}
-HELD_BACK = {"release": 12, "highest_release": 9, "cluster_release": 9}
-WAITING = {"release": 12, "highest_release": 12, "cluster_release": 9}
-NEW = {"release": 12, "highest_release": 12, "cluster_release": 12}
+HELD_BACK = {"release": 15, "highest_release": 9, "cluster_release": 9}
+WAITING = {"release": 15, "highest_release": 15, "cluster_release": 9}
+NEW = {"release": 15, "highest_release": 15, "cluster_release": 15}
 
 
 def cluster(*versions, **more):
@@ -28,12 +28,12 @@ def version_findings(health):
     [((OLD, OLD, OLD), "n1, n2, n3"), ((WAITING, HELD_BACK, OLD), "n2, n3"), ((OLD, OLD, NEW), "n1, n2")],
     ids=["all old", "not finalized", "one upgraded alone"],
 )
-def test_a_cluster_below_version_12_is_unhealthy_and_its_outdated_nodes_are_named(versions, names):
+def test_a_cluster_below_version_15_is_unhealthy_and_its_outdated_nodes_are_named(versions, names):
     health = cluster(*versions)
     assert not health.healthy
-    assert health.line == f"the cluster version is 0.9, and this client needs 0.12 or later: upgrade {names}"
+    assert health.line == f"the cluster version is 0.9, and this client needs 0.15 or later: upgrade {names}"
     ((verdict, text),) = version_findings(health)
-    assert (verdict, f"upgrade {names}, and remove any max_cluster_version below 12" in text) == ("warning", True)
+    assert (verdict, f"upgrade {names}, and remove any max_cluster_version below 15" in text) == ("warning", True)
 
 
 def test_a_cluster_works_without_its_one_old_node_which_is_named():
@@ -43,7 +43,7 @@ def test_a_cluster_works_without_its_one_old_node_which_is_named():
         "2 of 3 acceptors respond, which is a quorum; older nodes cannot participate: upgrade n3; "
         "one more failure would stop the cluster"
     )
-    assert health.why_not_ready("n3") == "it runs 0.9, and the cluster version is 0.12: upgrade it"
+    assert health.why_not_ready("n3") == "it runs 0.9, and the cluster version is 0.15: upgrade it"
     assert health.release_line().endswith("upgrade n3")
     ((_, text),) = version_findings(health)
     assert "upgrade n3," in text
@@ -55,7 +55,6 @@ def test_an_old_node_is_named_if_the_others_have_no_quorum_without_it():
     assert line.endswith("older nodes cannot participate: upgrade n2")
 
 
-@pytest.mark.parametrize("cluster_release", [1, 12], ids=["new cluster of 0.14", "current"])
-def test_nothing_is_said_about_nodes_that_are_recent_enough(cluster_release):
-    health = cluster(NEW, NEW, NEW, cluster_release=cluster_release)
+def test_nothing_is_said_about_nodes_that_are_recent_enough():
+    health = cluster(NEW, NEW, NEW)
     assert (health.healthy, "upgrade" in health.line, version_findings(health)) == (True, False, [])

@@ -108,7 +108,7 @@ def test_bootstrap_names_the_member_that_is_not_an_acceptor():
         assert "for n3; --members may name only acceptors, but there is none on n3" in line
 
 
-NEW = {"release": 15, "highest_release": 15, "cluster_release": 12, "slots": 0, "promised": [0, ""]}
+NEW = {"release": 16, "highest_release": 16, "cluster_release": 15, "slots": 0, "promised": [0, ""]}
 
 
 @pytest.mark.parametrize(
@@ -131,7 +131,7 @@ def test_an_upgraded_cluster_without_a_leader_does_not_promise_imminent_finaliza
     health = Health(answer(node, **NEW | past, admitted=True) for node in ("n1", "n2", "n3"))
     assert (
         health.release_line()
-        == "the cluster version is 0.12, and will finalize the upgrade to 0.15 when it has a leader and a quorum"
+        == "the cluster version is 0.15, and will finalize the upgrade to 0.16 when it has a leader and a quorum"
     )
 
 

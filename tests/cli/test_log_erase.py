@@ -103,10 +103,9 @@ def test_an_import_erases_no_existing_value(client):
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("command", ["wipe", "wipe --history"])
-def test_a_wipe_drops_the_history_without_an_option(client, command):
+def test_a_wipe_drops_the_history_without_an_option(client):
     client.kv.put("key", "former")
     client.kv.put("key", "present")
-    assert run(command).exit_code == 0
+    assert run("wipe").exit_code == 0
     with pytest.raises(HistoryLostError):
         next(client.kv.watch("key", 1))

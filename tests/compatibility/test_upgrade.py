@@ -8,7 +8,7 @@ from itertools import count
 
 import pytest
 
-from redpaxos.paxos.releases import OLDEST_RELEASE
+from redpaxos.errors import NotDoneError
 from redpaxos.paxos.storage.formats import KEPT_RELEASES, RELEASE
 from tests.compatibility.consuming import consuming
 from tests.helpers.cluster import LAYOUTS, Cluster, eventually
@@ -142,24 +142,16 @@ def test_the_previous_release_reopens_every_directory_while_the_cluster_version_
         assert not cluster.ended()
 
 
-def test_a_node_of_this_release_raises_a_cluster_that_0_14_runs_at_an_old_version(redis_server, tmp_path, release_14):
-    """Only n3 holds the version back. n2 stays on 0.14, follows n1 to the new version, and leads."""
+def test_a_cluster_of_0_14_is_refused_until_it_is_restarted_as_a_whole(redis_server, tmp_path, release_14):
     with Cluster(redis_server, tmp_path, name="held") as cluster, cluster.client() as client:
-        cluster.start("n1", "n2", release=release_14)
-        (held := tmp_path / "held.toml").write_text("[settings]\nmax_cluster_version = 9\n")
-        cluster.start("n3", release=release_14, options=("--config", str(held)))
+        cluster.start(release=release_14)
         with release_14.client(cluster) as old:
-            assert old("client.propose('tea', stream='order/1', timeout=60).version") == 1
-            old("client.kv.put('colour', 'blue', timeout=60).revision")
-            await_cluster_version(client, 9)
-            assert cluster.terminate("n1") == 0
-            cluster.start("n1")
-            eventually(lambda: "node n3 supports only version 0.9: upgrade it" in cluster.log("n1").read_text())
-            eventually(lambda: client.transfer_lead("n2"))
-            client.propose("milk", stream="order/1", headers={"trace": "t"}, timeout=60)
-            assert old("client.kv.get('colour', timeout=60).value") == b"blue"
-        cluster.kill("n3")
-        cluster.start("n3")
-        await_cluster_version(client, OLDEST_RELEASE)
+            assert old("client.propose('tea', stream='order/1', headers={'trace': 't'}, timeout=60).version") == 1
+        with pytest.raises(NotDoneError, match=r"the cluster version is 0\.12, and this client needs 0\.15"):
+            client.propose("water", timeout=3)
+        cluster.close()
+        cluster.start()
+        client.propose("milk", stream="order/1", timeout=60)
+        await_cluster_version(client, RELEASE)
         logs = [[(entry.value, dict(entry.headers)) for entry in log] for log in cluster.logs(client)]
-        assert logs == [[("tea", {}), ("milk", {"trace": "t"})]] * 3
+        assert logs == [[("tea", {"trace": "t"}), ("milk", {})]] * 3

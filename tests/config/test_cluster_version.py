@@ -12,12 +12,12 @@ def read(tmp_path, value):
     return read_config(file).settings.max_cluster_version
 
 
-@pytest.mark.parametrize(("value", "release"), [("14", 12), ("13", 12), ('"0.13"', 12), ("12", 12), ('"0.12"', 12)])
+@pytest.mark.parametrize(("value", "release"), [("16", 16), ("15", 15), ('"0.15"', 15)])
 def test_a_version_selects_its_release(tmp_path, value, release):
     assert read(tmp_path, value) == release
 
 
-@pytest.mark.parametrize("value", ["0.10", '"0.99"', '"0.0"', '"latest"', "[13]", "11", '"0.10"'])
+@pytest.mark.parametrize("value", ["0.10", '"0.99"', '"0.0"', '"latest"', "[13]", "12", "14", '"0.10"'])
 def test_an_ambiguous_unknown_or_too_old_version_is_rejected(tmp_path, value):
     with pytest.raises(ConfigurationError, match="max_cluster_version"):
         read(tmp_path, value)

@@ -14,7 +14,7 @@ from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT
 from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
 from redpaxos.paxos.machines.kv.messages import SetQuota, encode
-from redpaxos.paxos.machines.kv.old_consumers import FENCE, OLD_RECORD, OldRecord, OldShard
+from redpaxos.paxos.machines.kv.old_consumers import OLD_RECORD, OldRecord, OldShard
 from redpaxos.testing import LocalCluster
 from tests.consumers.workers import failing
 
@@ -137,9 +137,9 @@ def test_a_new_consumer_begins_after_a_trim_that_crosses_its_creation(workers, c
     assert [call.version for call in workers.calls] == [4, 5]
 
 
-def test_a_migration_keeps_the_position_and_leaves_a_fence_for_old_workers(workers, client):
+def test_a_migration_keeps_the_position_and_the_key_that_shows_the_consumer(workers, client):
     key = CONSUMER_PREFIX + "billing" + OLD_RECORD
     workers.append(1, 3)
     client.kv.put(key, encode(OldRecord("", [OldShard(3)] * SHARD_COUNT)))
     workers.drain()
-    assert ([call.version for call in workers.calls], client.kv.get(key).value) == ([3], encode(FENCE))
+    assert ([call.version for call in workers.calls], client.kv.get(key).value) == ([3], b"")

@@ -11,10 +11,8 @@ from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.headers import HEADERS_BYTES, bare, headers_of, with_headers
-from redpaxos.paxos.messages.codec import GroupMessage
-from redpaxos.paxos.messages.detached import attached
 from redpaxos.paxos.messages.local import Propose
-from redpaxos.paxos.messages.wire import FindLeader, LogPage, OutcomeKind, SubmitAppend
+from redpaxos.paxos.messages.wire import OutcomeKind, SubmitAppend
 from redpaxos.paxos.published.announcements import chosen_text, chosen_texts
 from redpaxos.paxos.published.parsing import parse_plain, parse_request
 from redpaxos.paxos.requests.command_checks import rejection_reason
@@ -129,11 +127,3 @@ def test_a_clients_retry_with_other_headers_is_not_told_that_a_pending_append_is
     for client, headers in (("first", FIRST), ("second", SECOND)):
         request = SubmitAppend(Append("a", with_headers([b"1"], headers), if_last_revision=0), 1, 1)
         assert client not in [send.target for send in leader.roles.handle(client, request).send]
-
-
-def test_headers_that_a_node_sends_apart_return_to_their_entries():
-    entries = tuple(Entry(1, 0, ZERO, "", value) for value in (b"1", b"2", ERASED))
-    apart = LogPage(7, entries, 4, headers=(b'{"try":"1"}', b"", b""))
-    assert attached(GroupMessage(LOG, apart)) == GroupMessage(LOG, LogPage(7, ENTRIES, 4))
-    other = GroupMessage(LOG, FindLeader())
-    assert attached(other) is other

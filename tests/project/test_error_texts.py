@@ -13,7 +13,31 @@ TEXT = re.compile(
 # The one reader of the nodes' reasons, and the checkers that judge those reasons.
 EXEMPT = ("redpaxos/rpc/refusals.py", "redpaxos/simulation/checkers/")
 # How many places in each file read a text for which no type exists.
-KNOWN = {}
+KNOWN = {
+    # The errors of Python, msgspec, redis-py and the servers.
+    "redpaxos/apscheduler/host.py": 1,
+    "redpaxos/cli/actor_process/tasks.py": 2,
+    "redpaxos/cli/entry_lines.py": 2,
+    "transport/redis/finders.py": 2,
+    "transport/redis/login.py": 4,
+    "transport/redis/urls.py": 2,
+    # Text that is stored, or that a message carries, where it is decoded.
+    "redpaxos/admin/backup/source.py": 1,
+    "redpaxos/consumers/redaction.py": 1,
+    "redpaxos/consumers/retries.py": 1,
+    "redpaxos/paxos/machines/kv/old_consumers.py": 2,
+    "redpaxos/paxos/machines/raised.py": 1,
+    # These only choose advice, the wording of a log line, or the label of a metric.
+    "redpaxos/admin/broker.py": 1,
+    "redpaxos/admin/doctor.py": 3,
+    "redpaxos/channels/request_lines.py": 1,
+    "redpaxos/cli/options.py": 3,
+    "redpaxos/consumers/status.py": 1,
+    "redpaxos/event_loop/metering/meter.py": 3,
+    "redpaxos/paxos/requests/command_responses.py": 1,
+    # The module compares its own constants, and raises no error with them.
+    "transport/redis/dialer.py": 2,
+}
 
 
 def is_text(node):

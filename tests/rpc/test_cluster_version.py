@@ -1,4 +1,4 @@
-"""A client uses no cluster below version 12, says why, and waits for the version that a feature needs."""
+"""A client uses no cluster below version 15, says why, and waits for the version that a feature needs."""
 
 import pytest
 
@@ -38,6 +38,7 @@ CALLS = {
     "lookup": lambda engine: engine.reads.look_up("r", TIMEOUT),
     "streams": lambda engine: engine.reads.list_streams(ListStreams(0, ""), TIMEOUT),
     "transfer": lambda engine: engine.leaders.transfer("n2", TIMEOUT),
+    "first response": lambda engine: engine.leaders.await_cluster(TIMEOUT),
     "feature": lambda engine: engine.leaders.require_release(NEXT_RELEASE, "a feature", TIMEOUT),
 }
 
@@ -55,13 +56,13 @@ def cluster_of(release):
     return rig
 
 
-@pytest.mark.parametrize("release", [2, OLDEST_RELEASE - 1])
+@pytest.mark.parametrize("release", [FIRST_RELEASE, 12])
 @pytest.mark.parametrize("call", CALLS.values(), ids=CALLS)
 def test_a_call_on_an_outdated_cluster_is_not_done_and_says_what_to_upgrade(call, release):
     rig = cluster_of(release)
     task = rig.start(call(rig.engine))
     answer_searches(rig, "n1", TIMEOUT + 1)
-    advice = rf"the cluster version is 0\.{release}, and this client needs 0\.12 or later: upgrade the nodes"
+    advice = rf"the cluster version is 0\.{release}, and this client needs 0\.15 or later: upgrade the nodes"
     with pytest.raises(NotDoneError, match=advice):
         task.take()
     assert {type(message) for _, message in rig.sent()} == {FindLeader}
@@ -97,13 +98,12 @@ def test_a_proposal_is_sent_as_soon_as_the_cluster_has_the_version(release):
     assert [type(message) for _, message in rig.sent()] == [Submit]
 
 
-@pytest.mark.parametrize("releases", [[FIRST_RELEASE], [RELEASE, 9]], ids=["new cluster of 0.14", "one old node"])
-def test_the_version_is_not_blamed_unless_the_cluster_is_outdated(releases):
+def test_the_version_is_not_blamed_unless_the_cluster_is_outdated():
     rig = Rig()
     task = rig.start(CALLS["lookup"](rig.engine))
-    for release in releases:
+    for release in (RELEASE, 9):
         rig.release = release
-        answer_searches(rig, "", TIMEOUT / len(releases) + 1)
+        answer_searches(rig, "", TIMEOUT / 2 + 1)
     with pytest.raises(NotDoneError, match="shows if a quorum is up"):
         task.take()
 

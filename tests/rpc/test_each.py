@@ -4,7 +4,6 @@ import pytest
 
 from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError
 from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Submit, SubmitAppend
-from redpaxos.paxos.releases import OLDEST_RELEASE
 from redpaxos.paxos.values import Append, Entry
 from redpaxos.rpc.each import append_each
 from redpaxos.support.durations import DefaultTimeout
@@ -125,9 +124,3 @@ def test_chains_that_keep_stopping_cause_linear_traffic():
         call.answer(attempt, **{first: b"1"}, **dict.fromkeys(others))
     assert len(call.entries) == 200
     assert sent_count <= 5 * 200
-
-
-def test_a_cluster_that_leaves_appends_unanswered_gets_no_chain():
-    call = Call("ab")
-    call.rig.release = OLDEST_RELEASE
-    assert call.request()[0] == ["a"]

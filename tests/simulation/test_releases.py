@@ -5,13 +5,13 @@ from random import Random
 
 import pytest
 
-from redpaxos.paxos.releases import FIRST_RELEASE, OLDEST_RELEASE
+from redpaxos.paxos.releases import OLDEST_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.simulation.checkers.invariants import OLD_BALLOT
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting
-from redpaxos.simulation.scenarios.targeted.upgrades import on_old_log, upgrading
+from redpaxos.simulation.scenarios.targeted.upgrades import OLD_RELEASES, on_old_log, upgrading
 from tests.simulation.truncated_logs import truncated
 from tests.verification.mutations.catalogue.all import BY_NAME
 from tests.verification.mutations.mutant import mutated
@@ -53,7 +53,7 @@ def test_finalizing_before_every_member_supports_the_release_is_found():
 
 @pytest.mark.slow
 def test_a_log_of_every_old_release_is_replayed_and_upgraded():
-    for result in old_logs(range(FIRST_RELEASE, OLDEST_RELEASE)):
+    for result in old_logs(OLD_RELEASES):
         assert result.violation is None, result.report()
         assert result.log.slot(0).chosen_at == OLD_BALLOT
         assert result.log.reference.release >= OLDEST_RELEASE

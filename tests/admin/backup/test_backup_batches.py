@@ -52,7 +52,7 @@ def saved(redis_server, tmp_path_factory):
             revisions.append(answer_to(cluster, **request)["revision"])
             assert "conflict:" in answer_to(cluster, id="refused", values=[7, 8], if_last_revision=0)["reason"]
         client.trim(FIRST_REVISION)
-        assert run(cluster, f"backup {directory / 'online'} --require-quorum --timeout 20")[0] == 0
+        assert run(cluster, f"backup {directory / 'online'} --timeout 20")[0] == 0
         cluster.kill(*cluster.members)
         stores = " ".join(f"--data-dir {cluster.data_directory(node)}" for node in cluster.members)
         assert run(cluster, f"backup {directory / 'offline'} {stores}")[0] == 0

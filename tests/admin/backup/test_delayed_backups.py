@@ -65,17 +65,8 @@ def test_a_restore_refuses_a_cluster_that_is_older_or_has_delayed_values(tmp_pat
             restore(client, path)
     with one_node(settings={"max_cluster_version": 15}) as nodes:
         client = nodes.connect(timeout=60)
-        client.propose("tea", delay=HOUR)
-        (tmp_path / "former").mkdir()
-        former = add_backup(client, "test", tmp_path / "former", 9, incremental=False, timeout=60).path
-    with one_node(settings={"max_cluster_version": 12}) as nodes:
-        client = nodes.connect(timeout=60)
         with pytest.raises(RejectedError, match=r"this backup with delayed proposals requires redpaxos 0\.16"):
             restore(client, path)
-        with pytest.raises(RejectedError, match=r"a backup with delayed proposals requires redpaxos 0\.15"):
-            restore(client, former)
-        with pytest.raises(RejectedError, match=r"a delayed proposal requires redpaxos 0\.15"):
-            client.propose("tea", delay=0)
         assert client.propose("tea").revision == 1
 
 

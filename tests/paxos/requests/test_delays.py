@@ -343,12 +343,6 @@ def test_an_overloaded_leader_asks_for_a_retry_and_names_a_cancellation():
     assert leader.ask(cancel="0") == [{"reason": "unknown: overloaded, try later", "group": LOG, "cancel": "0"}]
 
 
-def test_an_older_cluster_version_asks_for_a_retry():
-    leader = DelayLeader()
-    leader.context.releases.cluster = 12
-    assert leader.ask(**MAIL)[0]["reason"].startswith("unknown: delayed proposals need cluster version 0.15")
-
-
 def test_a_new_cluster_without_a_leader_blames_no_version():
     node = DelayLeader()
     node.context.releases.cluster = 0

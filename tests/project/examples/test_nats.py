@@ -136,7 +136,7 @@ def test_six_actors_survive_their_broker_and_are_restored_on_redis(actors, broke
     assert actors.ask(id="6", value="replaced")["revision"] == 6
 
     backup = str(tmp_path / "nats.backup")
-    command(broker.url, "backup", backup, "--require-quorum", "--timeout", "60")
+    command(broker.url, "backup", backup, "--timeout", "60")
     cluster.close()
     with Cluster(redis_server, tmp_path / "redis", ["n1"], "from-nats") as restored:
         restored.start()

@@ -33,7 +33,6 @@ from redpaxos.paxos.machines.kv.old_consumers import (
     OldStraggler,
     OldSuspect,
     converted,
-    with_changes,
 )
 from redpaxos.paxos.machines.kv.store import KeyValue
 from redpaxos.paxos.values import Entry
@@ -88,13 +87,13 @@ def test_a_store_lists_its_readable_consumers_with_the_progress_of_their_owners(
         }
     )
     assert (found.name, found.record.position, found.workers, found.progress) == ("a", 15, {1: "host:1"}, {7: 4})
-    assert (found.blocked_count, found.edit_count, found.last_edit, found.old) == (1, 1, ["x"], None)
+    assert (found.blocked_count, found.edit_count, found.last_edit, found.is_old) == (1, 1, ["x"], False)
 
 
 def test_a_store_converts_an_old_consumer():
     keys = {f"a{OLD_PROGRESS}7": old_progress(15), f"a{OLD_PROGRESS}8": b"\xc1", f"a{OLD_RECORD}": old_record()}
     (found,) = consumers_of(keys)
-    assert (found.record.position, found.progress, found.old.shards[0].position) == (15, {7: 1}, 15)
+    assert (found.record.position, found.progress, found.is_old) == (15, {7: 1}, True)
 
 
 def test_old_progress_moves_only_forward_and_only_what_its_worker_has_read():
@@ -131,13 +130,6 @@ def test_old_killers_abandoned_calls_and_deaths_keep_their_meaning():
     assert (new.unsaved["a"].failure.is_final, new.unsaved["b"].failure.is_abandoned) == (True, True)
     assert new.shards[0] == Shard(10, 7, is_lost=True, recorded={11: Suspect(2, 2)}, suspects={11: Suspect(1, 1)})
     assert new.shards[shard_of("a")].suspects == {13: Suspect(2, 1)}
-
-
-def test_an_operators_changes_go_back_into_the_old_form():
-    old = old_record(a=OldStraggler(3, "failed"))
-    for hold in (0, 2):
-        changed = replace(converted(old), unsaved={"a": Straggler(4, 9)}, hold=hold)
-        assert converted(with_changes(old, changed)) == changed
 
 
 @pytest.mark.parametrize(

@@ -1,15 +1,12 @@
-"""Every command has a release gate, which the store and the client both respect, and a size."""
+"""Every command has a release gate, which the store respects, and a size."""
 
 from typing import get_args
-from unittest.mock import Mock
 
 import pytest
 
-from redpaxos.errors import RejectedError
-from redpaxos.kv import KeyValueStore
 from redpaxos.paxos.machines.kv import messages as kv
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.kv.traits import Feature, Traits, traits_of, written_bytes
+from redpaxos.paxos.machines.kv.traits import ALL_COMMANDS_RELEASE, Traits, traits_of, written_bytes
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.rpc.kv_messages import encode_command
 
@@ -42,14 +39,6 @@ TRANSACTIONS = [
 each_command = pytest.mark.parametrize(("command", "first_release"), COMMANDS + TRANSACTIONS, ids=repr)
 
 
-def session_at(release):
-    """Return a client's session with a cluster that stays at this release."""
-    session = Mock()
-    session.thread.engine.connection.release = release
-    session.thread.require_release.side_effect = RejectedError("the cluster is too old")
-    return session
-
-
 def test_every_command_of_the_union_has_an_example():
     assert {type(command) for command, _ in COMMANDS} == set(get_args(kv.KeyValueCommand))
 
@@ -69,32 +58,14 @@ def test_the_store_refuses_a_command_before_its_release_and_executes_it_from_the
             assert not any(isinstance(kv.decode_result(result), kv.Malformed) for result in results)
 
 
-@each_command
-def test_the_client_sends_a_command_only_from_its_release_on(command, first_release):
-    for release in range(1, first_release):
-        session = session_at(release)
-        with pytest.raises(RejectedError, match="too old"):
-            KeyValueStore(session, Mock()).submit(command)
-        assert session.thread.require_release.call_args.args[0] == first_release
-        session.submit.assert_not_called()
-    session = session_at(first_release)
-    KeyValueStore(session, Mock()).submit(command)
-    session.submit.assert_called_once()
-
-
-def test_a_gate_later_than_all_present_ones_is_respected(monkeypatch):
-    monkeypatch.setattr(Feature.ADD, "release", RELEASE + 1)
-    store = KeyValue()
-    store.turn_to(RELEASE)
-    assert store.execute(kv.encode(kv.Add("a", 1))) == store.execute(b"not a command")
-    with pytest.raises(RejectedError, match="too old"):
-        KeyValueStore(session_at(RELEASE), Mock()).submit(kv.Add("a", 1))
+def test_the_store_checks_gates_until_the_release_of_the_newest_command():
+    assert max(release for _, release in COMMANDS) == ALL_COMMANDS_RELEASE
 
 
 def test_a_transaction_has_the_traits_of_both_branches():
     claim = kv.Expiring(kv.Append("a/", b"45", ephemeral=True), 1)
     traits = traits_of(kv.Transaction((), (kv.GetTtl("a"), PUT), (claim, PUT)))
-    assert traits == Traits(Feature.KEEP_TTL, written_bytes=8, returns_values=True, is_ephemeral=True)
+    assert traits == Traits(5, written_bytes=8, returns_values=True, is_ephemeral=True)
 
 
 def test_a_write_returns_its_previous_value_only_outside_a_transaction():

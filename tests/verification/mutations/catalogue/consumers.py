@@ -465,12 +465,12 @@ MUTANTS = (
         "violation of",
     ),
     Mutant(
-        "a consumer is migrated without the fence",
-        "ConsumerKeys.migrate",
+        "a consumer is migrated without emptying its old record",
+        "ConsumerKeys._migrate",
         "self._first_writes(replace(stored.record, marks=marks))",
         "self._first_writes(replace(stored.record, marks=marks))[::2]",
-        "the workers of earlier releases stop",
-        TESTS + "test_operation.py::test_a_migration_keeps_the_position_and_leaves_a_fence_for_old_workers",
+        "a consumer is converted once",
+        TESTS + "test_operation.py::test_a_migration_keeps_the_position_and_the_key_that_shows_the_consumer",
     ),
     Mutant(
         "a full worker of an ordered consumer never gives way",

@@ -8,8 +8,8 @@ MUTANTS = (
     Mutant(
         "the new command is executed before the slot that the log names",
         "KeyValue.__init__",
-        "features_after(FIRST_RELEASE)",
-        "features_after(FIRST_RELEASE + 1)",
+        "self._release = FIRST_RELEASE",
+        "self._release = FIRST_RELEASE + 1",
         "replicas of two releases never differ",
         STORE + "test_new_commands_are_rejected_before_finalization",
     ),
