@@ -14,6 +14,7 @@ from redpaxos.client import thread_of
 from redpaxos.errors import ConflictError, IdUsedError
 from redpaxos.paxos.messages.wire import SubmitMerged
 from redpaxos.rpc.futures import Reply
+from redpaxos.rpc.refusals import public_type
 from redpaxos.testing import LocalCluster
 
 
@@ -37,7 +38,7 @@ def test_threads_get_their_own_entries_and_errors(client):
                 case 3:
                     client.propose(number, id="first")
         except (ConflictError, IdUsedError) as error:
-            return type(error)
+            return public_type(error)
 
     with ThreadPoolExecutor(16) as pool:
         results = list(pool.map(call, range(200)))

@@ -7,6 +7,7 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
 from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.values import Command
+from redpaxos.rpc.refusals import public_type
 from redpaxos.transport.base import PayloadTooLargeError, TransportClosedError, TransportDownError, TransportError
 from tests.rpc.rig import MEMBERS, SEARCH, Rig
 from tests.rpc.samples import DECREE, ENTRY
@@ -49,7 +50,7 @@ class Call(Rig):
     def error(self):
         """Return the class of the error that the call fails with, at the latest when it times out."""
         self.wait(TIMEOUT)
-        return type(self.task.outcomes[0][1])
+        return public_type(self.task.outcomes[0][1])
 
 
 def asked_twice():

@@ -8,6 +8,7 @@ from redpaxos.errors import NotDoneError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, Outcome, OutcomeKind, Query, Submit
 from redpaxos.paxos.values import Command
+from redpaxos.rpc.refusals import public_type
 from tests.rpc.rig import MEMBERS, Rig
 from tests.rpc.samples import DECREE, ENTRY
 
@@ -37,7 +38,7 @@ def test_nothing_is_proposed_while_the_quorum_is_away(group, end):
     if end == "late leader":
         rig.names("n1", "n1")
     rig.wait(0.6)
-    assert (type(call.outcomes[0][1]), sent(rig, Submit)) == (NotDoneError, [])
+    assert (public_type(call.outcomes[0][1]), sent(rig, Submit)) == (NotDoneError, [])
 
 
 @pytest.mark.parametrize(("group", "reason"), [(LOG, NO_QUORUM), (LOG, OVERLOADED), (DECREE, NO_QUORUM)])

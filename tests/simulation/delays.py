@@ -29,6 +29,7 @@ from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Command
 from redpaxos.rpc.commands import to_decision
 from redpaxos.rpc.delays import ask
+from redpaxos.rpc.refusals import public_type
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.fault_kinds import WALL_CLOCK_SET
@@ -212,7 +213,7 @@ class DelaySimulation(Simulation):
             elif (answer := await ask(self._owner.engine, request, 1.0)).status != "committed":
                 self._fail(ID_IN_USE, f"the rival {request} is called {answer.status}")
         except (IdWaitingError, IdCancelledError) as error:
-            self.counts[f"{kind} {type(error).__name__}"] += 1
+            self.counts[f"{kind} {public_type(error).__name__}"] += 1
         except NotDoneError, OutcomeUnknownError:
             return
 
