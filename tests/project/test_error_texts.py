@@ -32,7 +32,6 @@ KNOWN = {
     "redpaxos/admin/doctor.py": 3,
     "redpaxos/channels/request_lines.py": 1,
     "redpaxos/cli/options.py": 3,
-    "redpaxos/consumers/status.py": 1,
     "redpaxos/event_loop/metering/meter.py": 3,
     "redpaxos/paxos/requests/command_responses.py": 1,
     # The module compares its own constants, and raises no error with them.

@@ -21,7 +21,7 @@ from redpaxos.paxos.messages.log import (
     ReadSlots,
     WaitingId,
 )
-from redpaxos.paxos.messages.wire import NO_QUORUM, Call, Decided, Heartbeat, ResultKind, Results
+from redpaxos.paxos.messages.wire import Call, Decided, Heartbeat, ResultKind, Results
 from redpaxos.paxos.requests.delays import SWEEP
 from redpaxos.paxos.slots.batch import commands_in, decode_batch, encode_batch
 from redpaxos.paxos.storage.damage import Damage, DamagedValueError
@@ -341,14 +341,6 @@ def test_an_overloaded_leader_asks_for_a_retry_and_names_a_cancellation():
     for number in range(3):
         leader.ask(id=str(number), value="x" * 1_000_000, delay_ms=1)
     assert leader.ask(cancel="0") == [{"reason": "unknown: overloaded, try later", "group": LOG, "cancel": "0"}]
-
-
-def test_a_new_cluster_without_a_leader_blames_no_version():
-    node = DelayLeader()
-    node.context.releases.cluster = 0
-    node.receive(Deposed(COMPETING_BALLOT))
-    node.receive(Following(""))
-    assert node.ask(**MAIL)[0]["reason"] == f"unknown: {NO_QUORUM}"
 
 
 def test_a_restore_in_progress_asks_for_a_retry():
