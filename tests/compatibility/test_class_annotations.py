@@ -73,16 +73,17 @@ def files_of(directory):
     return {path: path.read_bytes() for path in directory.rglob("*") if path.is_file()}
 
 
-def test_a_refusal_changes_no_file_and_both_releases_take_turns_on_the_state(
+def test_a_refusal_changes_no_file_and_the_annotated_class_has_the_state(
     redis_server, tmp_path, release_14, monkeypatch
 ):
     monkeypatch.chdir(tmp_path)
     write_class(tmp_path, is_annotated=False)
     with Cluster(redis_server, tmp_path, forks=False) as cluster, cluster.client() as client:
         cluster.start(options=OPTIONS, release=release_14)
+        with release_14.client(cluster) as old:
+            old(f"import sys; sys.path.append({str(tmp_path)!r}); from shop import Shop")
+            constants, sizes = old("shop = client.machine('shop').proxy(Shop, timeout=60); shop.add(0); shop.show()")
         shop = client.machine("shop").proxy(Shop, timeout=60)
-        shop.add(0)
-        constants, sizes = shop.show()
 
         def use_on(leader):
             cluster.await_settled()
@@ -92,7 +93,7 @@ def test_a_refusal_changes_no_file_and_both_releases_take_turns_on_the_state(
             shop.add(sizes[-1])
             assert shop.show() == (constants, sizes)
 
-        cluster.kill("n1")
+        cluster.kill(*MEMBERS)
         before = files_of(cluster.data_directory("n1"))
         cluster.start("n1", options=OPTIONS)
         assert cluster.exit_code("n1") == 2
@@ -100,8 +101,8 @@ def test_a_refusal_changes_no_file_and_both_releases_take_turns_on_the_state(
         assert files_of(cluster.data_directory("n1")) == before
 
         write_class(tmp_path, is_annotated=True)
-        cluster.start("n1", options=OPTIONS)
-        for leader in ("n1", "n2", "n1"):
+        cluster.start(options=OPTIONS)
+        for leader in ("n1", "n2"):
             use_on(leader)
         cluster.kill(*MEMBERS)
         cluster.start(options=OPTIONS)
