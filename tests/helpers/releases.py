@@ -23,7 +23,7 @@ if TYPE_CHECKING:
 VERSION = "0.15.0"
 COMMIT = "ff16c9d60fa78dff66017cadc8e3e7431529e62b"
 COMMIT_OF_14 = "b9a19dcfa5c590dd29e9881381a4c6cfa819f11c"
-"""0.14.0, the last version with the former worker, and below the oldest cluster version. It is an ancestor of COMMIT."""
+"""0.14.0, the last version with the former worker and a cluster version below 0.15. It is an ancestor of COMMIT."""
 
 MINOR = int(VERSION.split(".")[1])
 ROOT = Path(__file__).resolve().parents[2]
