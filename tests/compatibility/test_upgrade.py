@@ -8,11 +8,12 @@ from itertools import count
 
 import pytest
 
-from redpaxos.paxos.releases import OLDEST_RELEASE
+from redpaxos.errors import NotDoneError
 from redpaxos.paxos.storage.formats import KEPT_RELEASES, RELEASE
 from tests.compatibility.consuming import consuming
 from tests.helpers.cluster import LAYOUTS, Cluster, eventually
 from tests.helpers.load import Load, working
+from tests.helpers.packs import burst, files_with, packed_content
 from tests.helpers.releases import MINOR
 
 pytestmark = [
@@ -53,6 +54,16 @@ def use(old):
         yield True
 
 
+def require_burst(cluster, client, old, word, *, is_packed):
+    """Append values that a leader would pack, and read them with a client of each release."""
+    values = burst(word, 300)
+    first = client.propose_many(values, id=word, timeout=60)[0].revision
+    assert [entry.value for entry in client.log(first, limit=300, timeout=60)] == values
+    assert old(f"[entry.value for entry in client.log({first}, limit=300, timeout=60)]") == values
+    files = [file for node in cluster.roles for file in cluster.data_directory(node).rglob("*.sqlite3*")]
+    assert bool(files_with(values[0].encode(), files, packed_content)) == is_packed
+
+
 def restart(cluster, client, node, await_more, release=None):
     assert cluster.terminate(node) == 0
     cluster.start(node, release=release)
@@ -71,6 +82,7 @@ def test_a_rolling_upgrade_loses_nothing_and_old_clients_keep_working(redis_serv
         cluster.client() as client,
         previous_release.client(cluster) as old,
         previous_release.client(cluster) as worker,
+        previous_release.client(cluster) as reader,
     ):
         cluster.start(release=previous_release)
         old(BEGIN, name="old", read=0)
@@ -81,10 +93,13 @@ def test_a_rolling_upgrade_loses_nothing_and_old_clients_keep_working(redis_serv
             restart(cluster, client, leader, await_more)
             eventually(lambda: client.transfer_lead(leader))
             await_more(3)
+            require_burst(cluster, client, reader, "early", is_packed=False)
             restart(cluster, client, leader, await_more, previous_release)
             for node in cluster.roles:
                 restart(cluster, client, node, await_more)
             await_cluster_version(client, RELEASE)
+            await_more(3)
+            require_burst(cluster, client, reader, "late", is_packed=True)
             cluster.kill_leader(client)
             await_more(3)
         load.require_nothing_lost(cluster)
@@ -114,6 +129,7 @@ def test_the_previous_release_reopens_every_directory_while_the_cluster_version_
         with working(load.propose, load.add, partial(use, old)) as await_more:
             for node in cluster.roles:
                 restart(cluster, client, node, await_more)
+        require_burst(cluster, client, old, "held", is_packed=False)
 
         # A stopped replica leaves a snapshot, and the killed processes leave their journals.
         assert cluster.terminate(cluster.replicas[-1]) == 0
@@ -126,24 +142,16 @@ def test_the_previous_release_reopens_every_directory_while_the_cluster_version_
         assert not cluster.ended()
 
 
-def test_a_node_of_this_release_raises_a_cluster_that_0_14_runs_at_an_old_version(redis_server, tmp_path, release_14):
-    """Only n3 holds the version back. n2 stays on 0.14, follows n1 to the new version, and leads."""
+def test_a_cluster_of_0_14_is_refused_until_it_is_restarted_as_a_whole(redis_server, tmp_path, release_14):
     with Cluster(redis_server, tmp_path, name="held") as cluster, cluster.client() as client:
-        cluster.start("n1", "n2", release=release_14)
-        (held := tmp_path / "held.toml").write_text("[settings]\nmax_cluster_version = 9\n")
-        cluster.start("n3", release=release_14, options=("--config", str(held)))
+        cluster.start(release=release_14)
         with release_14.client(cluster) as old:
-            assert old("client.propose('tea', stream='order/1', timeout=60).version") == 1
-            old("client.kv.put('colour', 'blue', timeout=60).revision")
-            await_cluster_version(client, 9)
-            assert cluster.terminate("n1") == 0
-            cluster.start("n1")
-            eventually(lambda: "node n3 supports only version 0.9: upgrade it" in cluster.log("n1").read_text())
-            eventually(lambda: client.transfer_lead("n2"))
-            client.propose("milk", stream="order/1", headers={"trace": "t"}, timeout=60)
-            assert old("client.kv.get('colour', timeout=60).value") == b"blue"
-        cluster.kill("n3")
-        cluster.start("n3")
-        await_cluster_version(client, OLDEST_RELEASE)
+            assert old("client.propose('tea', stream='order/1', headers={'trace': 't'}, timeout=60).version") == 1
+        with pytest.raises(NotDoneError, match=r"the cluster version is 0\.12, and this client needs 0\.15"):
+            client.propose("water", timeout=3)
+        cluster.close()
+        cluster.start()
+        client.propose("milk", stream="order/1", timeout=60)
+        await_cluster_version(client, RELEASE)
         logs = [[(entry.value, dict(entry.headers)) for entry in log] for log in cluster.logs(client)]
-        assert logs == [[("tea", {}), ("milk", {"trace": "t"})]] * 3
+        assert logs == [[("tea", {"trace": "t"}), ("milk", {})]] * 3
