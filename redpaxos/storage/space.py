@@ -3,7 +3,7 @@
 SQLite's incremental vacuum moves the file's last page into a free one. That is an ordinary change within a transaction,
 so it survives a power failure, and needs only room in the write-ahead log. The next checkpoint truncates the file.
 
-A file must have been created or rebuilt with `auto_vacuum`, as it is since release 10.
+A file must have been created or rebuilt with `auto_vacuum`. A migrated store may lack it.
 
 At startup, a node spends up to two seconds on shrinking any file that is mostly free. It rebuilds an older file then if
 at least half of the file and more than 16 MiB are free, the part in use is under 512 MiB, and a copy of that part takes

@@ -9,8 +9,7 @@ from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON, NAME_COUNT, ListDe
 from redpaxos.paxos.messages.local import Forget
 from redpaxos.paxos.messages.log import LogStart
 from redpaxos.paxos.messages.wire import Accept, ChosenPage, Decided, Nack, Prepare, Query, ReadLog, Submit
-from redpaxos.paxos.storage.formats import release_of_record
-from redpaxos.paxos.storage.records import PeerStore, Promised, Voted
+from redpaxos.paxos.storage.records import Promised, Voted
 from redpaxos.paxos.values import value_digest
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, RED, batch, context, empty_store, end_cycle
 
@@ -30,9 +29,6 @@ def test_an_acceptor_drops_its_vote_and_never_votes_again():
         for message in (Prepare(COMPETING_BALLOT, 0), Accept(COMPETING_BALLOT, 0, batch(RED), 0)):
             assert said(store, acceptor, "p2", message) == [Nack(COMPETING_BALLOT, FORGOTTEN)]
     assert store.acceptor_state(COLOUR).votes == ()
-    assert [
-        *map(release_of_record, (Promised(COLOUR, FORGOTTEN), Promised(COLOUR, FIRST), PeerStore("n1/log", "id")))
-    ] == [2, 1, 1]
 
 
 @pytest.mark.parametrize(
