@@ -1,4 +1,4 @@
-"""A node raises old stores to the oldest version at which it runs, but only if it does start on them."""
+"""A node raises the format of old stores as it opens them, and their cluster version only if it does start on them."""
 
 import socket
 from contextlib import closing
@@ -54,17 +54,17 @@ def test_a_node_that_crashed_after_raising_one_store_raises_the_other(redis_serv
 
 
 @pytest.mark.parametrize(
-    ("options", "reason"),
+    ("options", "reason", "is_opened"),
     [
-        (("--members", "n1,n2,n4"), "--members"),
-        (("--cluster-id", "0123456789abcdef"), "belongs to the cluster with the id"),
-        (("--config", "{held}"), "max_cluster_version"),
-        (("--http", "{taken}"), "cannot listen"),
-        (("--data-dir", "{directory}/n2"), "n2"),
+        (("--members", "n1,n2,n4"), "--members", True),
+        (("--cluster-id", "0123456789abcdef"), "belongs to the cluster with the id", True),
+        (("--config", "{held}"), "max_cluster_version", False),
+        (("--http", "{taken}"), "cannot listen", False),
+        (("--data-dir", "{directory}/n2"), "n2", False),
     ],
     ids=["members", "cluster id", "version", "port", "directory"],
 )
-def test_a_refused_start_leaves_the_stores_to_their_release(redis_server, tmp_path, options, reason):
+def test_a_refused_start_raises_no_cluster_version(redis_server, tmp_path, options, reason, is_opened):
     unpack(SAMPLES / "release_9/sqlite.tar.xz", tmp_path)
     before = headers(tmp_path)
     (held := tmp_path / "held.toml").write_text("[settings]\nmax_cluster_version = 9\n")
@@ -73,5 +73,6 @@ def test_a_refused_start_leaves_the_stores_to_their_release(redis_server, tmp_pa
         cluster.start("n1", options=[*OPTIONS, "--storage", "sqlite", *(each.format(**places) for each in options)])
         assert cluster.exit_code("n1") != 0
         assert reason in cluster.last_line("n1")
-    assert headers(tmp_path) == before
+    # Only a reason that the stores themselves hold needs them to be opened.
+    assert (headers(tmp_path) != before) == is_opened
     assert [versions(tmp_path, "sqlite", node) for node in ("n1", "n2")] == [[9, 9]] * 2
