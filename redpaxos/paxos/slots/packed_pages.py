@@ -45,8 +45,9 @@ def unpacked(page: SelectedPage) -> SelectedPage:
         raise MalformedError("bad page", f"the slots of a page have more than {FRAME_BYTES} bytes")
     entries: list[Entry] = list(page.entries)
     for slot in page.slots:
+        own = _entries_in(slot)
         omitted = frozenset(slot.omitted)
-        entries += [entry for entry in _entries_in(slot) if entry.revision not in omitted]
+        entries += [entry for entry in own if entry.revision not in omitted] if omitted else own
     if page.entries:
         entries.sort(key=attrgetter("revision"))
     return replace(page, entries=cast("tuple[VisibleEntry, ...]", tuple(entries)), slots=())

@@ -5,12 +5,14 @@ import random
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.paxos.assembly import assemble_proposer
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.local import Chosen, Executed, Wipe
 from redpaxos.paxos.messages.repair import AskCopy
-from redpaxos.paxos.messages.wire import Decided
+from redpaxos.paxos.messages.wire import Decided, Heartbeat
 from redpaxos.paxos.replica.appender import Appender
 from redpaxos.paxos.replica.replica import Replica
+from redpaxos.paxos.requests.byte_limit import ByteLimit
 from redpaxos.paxos.scrub.copies import send_learned
 from redpaxos.paxos.scrub.repair import Repair
 from redpaxos.paxos.slots.batch import decode_batch, encode_batch
@@ -98,11 +100,19 @@ def test_neither_packing_nor_the_shortcut_for_bursts_changes_what_a_slot_does(se
 
 def test_a_follower_decompresses_nothing_even_to_measure_its_retention(monkeypatch):
     monkeypatch.setattr(Packs, "_pack_at", lambda *_: pytest.fail("a pack was decompressed"))
-    node = Node(Leader().assemble, "p2", retention_bytes=1000)
+    node = Node(assemble_proposer, "p2", retention_bytes=1000)
+    node.receive(Heartbeat(FIRST, 0))
     lists = Append("list", (b"1", b"2"))
     for slot, value in enumerate([plain(Upgrade(RELEASE)), packed(*orders(50)), packed(*orders(60), lists)]):
         node.receive(Decided(FIRST, slot, value))
     assert node.replica.next_revision == 63
+
+
+def test_retention_counts_the_unpacked_size_of_each_value():
+    node = learner(packed(*orders(10)))
+    limit = ByteLimit(3 * len(order(0)), node.store, old_end=11)
+    limit.measure(1)
+    assert limit.first_kept == 8
 
 
 def test_entries_that_are_not_written_yet_keep_their_packs():
@@ -154,7 +164,8 @@ def test_a_packed_slot_is_reduced_only_if_that_drops_a_value():
     assert reduced(rows(node)[1], node.store) is None
     row = replace(rows(node)[2], value=reduced(rows(node)[2], node.store))
     assert (form_of(row.value), is_packed(row.value)) == (Form.REDUCED, True)
-    assert [entry.value for entry in entries_of(row, node.store)] == list(map(order, range(50, 60)))
+    entries = entries_of(row, node.store)
+    assert ([entry.value for entry in entries], entries[0].id) == (list(map(order, range(50, 60))), "id50")
 
 
 def test_a_row_with_an_invalid_pack_is_never_copied_and_is_repaired():
