@@ -67,7 +67,7 @@ MUTANTS = (
     Mutant(
         "a learner that is behind keeps every value that it hears",
         "Learner._note_value",
-        "self._tally_bytes + len(value) <= self._settings.window_bytes",
+        "self._tally_bytes + unpacked_size(value) <= self._settings.window_bytes",
         "self._tally_bytes >= 0",
         "memory is bounded by what is in flight",
         "tests/paxos/consensus/test_learner_catch_up.py::test_values_of_later_slots_are_bounded_and_requested_again_later",
