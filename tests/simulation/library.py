@@ -16,7 +16,7 @@ from redpaxos.client import Client
 from redpaxos.errors import LockLostError, RedpaxosError
 from redpaxos.kv import Delete, Put
 from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import Call, Submit
+from redpaxos.paxos.messages.wire import Call, Submit, SubmitMerged
 from redpaxos.paxos.values import Operations
 from redpaxos.simulation.clients.client import report_failure
 from redpaxos.simulation.runs.simulation import LINEARIZABILITY, Result, Simulation
@@ -60,7 +60,7 @@ class ClientSimulation(Simulation):
         seen = self._inspect_before(endpoint, channel, payload)
         if endpoint.name.startswith(USER) and isinstance(seen, Envelope):
             for group, message in ((group_message.group, group_message.message) for group_message in seen.messages):
-                if isinstance(message, Submit):
+                if isinstance(message, Submit | SubmitMerged):
                     for command in message.commands:
                         self.invariants.requests.note_command(group, command)
                 elif isinstance(message, Call):
