@@ -159,3 +159,8 @@ def test_only_a_worker_that_stops_or_is_stuck_is_blameless():
 def test_a_resumed_stream_keeps_its_version_and_its_reservation():
     parked = Straggler(5, 9, 3, Failure(1, "KeyError"), 8, 2, Reservation(5))
     assert parked.resumed(6, 1) == Straggler(6, 9, 2, version=2, reservation=Reservation(5))
+
+
+def test_a_stream_waits_only_between_two_attempts():
+    failures = None, Failure(1), Failure(1, "failed", due=5), Failure(1, due=5)
+    assert [Straggler(2, 2, failure=failure).is_waiting for failure in failures] == [False, False, False, True]
