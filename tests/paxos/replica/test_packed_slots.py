@@ -125,7 +125,7 @@ def test_entries_that_are_not_written_yet_keep_their_packs():
     assert [replica.appender.find(each)[0].value for each in (*orders(2), later)] == [order(0), order(1), b"1"]
     keep(store, effects)
     replica.flush()
-    assert not replica.appender.has_cached
+    assert not replica.appender.packs
 
 
 @pytest.mark.parametrize(("release", "is_expected"), [(RELEASE - 1, False), (RELEASE, True)])
