@@ -25,7 +25,7 @@ from redpaxos.paxos.values import Entry, VisibleEntry, unpacked_size
 
 def has_only_entries(learned: Learned) -> bool:
     """Return whether a slot is packed, and has no value of a refused or duplicate command."""
-    return value_count(learned.value) == learned.command_count > 0
+    return learned.command_count > 0 and value_count(learned.value) == learned.command_count
 
 
 def for_page(learned: Learned, wanted: Sequence[int]) -> PackedSlot | None:

@@ -6,7 +6,8 @@ import pytest
 
 from redpaxos.paxos.machines.kv import messages as kv
 from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.kv.traits import ALL_COMMANDS_RELEASE, Traits, traits_of, written_bytes
+from redpaxos.paxos.machines.kv.traits import Traits, traits_of, written_bytes
+from redpaxos.paxos.releases import ALL_COMMANDS_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.rpc.kv_messages import encode_command
 
