@@ -5,7 +5,7 @@ it *reserves* the job's due runs, in a transaction that succeeds for one schedul
 
 job_store     the job store that APScheduler calls
 reservations  reserves the due runs for one scheduler, and releases the runs that the scheduler could not start
-backlog       picks due jobs for one scheduler, so that schedulers do not race for the same job
+due_jobs      picks due jobs for one scheduler, so that schedulers do not race for the same job
 pace          decides how many jobs a scheduler reserves in one batch
 lateness      keeps APScheduler from dropping a run that is late only because it has waited for the store
 edits         decides which run comes next when a job is added again or changed

@@ -22,7 +22,7 @@ from typing import Any
 
 from apscheduler.triggers.date import DateTrigger
 
-from redpaxos.apscheduler.backlog import Backlog
+from redpaxos.apscheduler.due_jobs import DueJobs
 from redpaxos.apscheduler.host import ReservedJob, RunState, SchedulerHost
 from redpaxos.apscheduler.lateness import Outage, Streak, extend_grace_time, is_missed
 from redpaxos.apscheduler.pace import Pace
@@ -58,7 +58,7 @@ class Reservations:
         self._timetable = timetable
         self._host = host
         self._name = token_hex(8)  # Names this scheduler's receipt in the store.
-        self._backlog = Backlog(timetable)
+        self._backlog = DueJobs(timetable)
         self._pace = Pace(host)
         # Since when the scheduler has been polling continuously. That time does not make a run late.
         self._polling = Streak(_GAP_SECONDS)

@@ -1,4 +1,4 @@
-"""Notifies the runner when a record is copied by `replace()`, `evolve()`, `copy()` or `deepcopy()` (copies.py).
+"""Notifies the runner when a record is copied by `replace()`, `evolve()`, `copy()` or `deepcopy()` (copied_records.py).
 
 A class gets hooks when one of its records is loaded with undeclared attributes. The hooks wrap the special methods that
 those functions call, and do not change their results. Code that neither constructs nor copies such a class runs at full

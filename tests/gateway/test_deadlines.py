@@ -12,7 +12,7 @@ from redpaxos.gateway import limits
 from redpaxos.gateway.data import caller as caller_module
 from redpaxos.gateway.data import commits, locks
 from redpaxos.gateway.data.store import LoopStore
-from redpaxos.gateway.serving import backlog, deadlines, dispatcher
+from redpaxos.gateway.serving import deadlines, dispatcher, unanswered
 from tests.gateway.pipelines import OK, ONE, ask, codes, send
 from tests.helpers.cluster import eventually
 
@@ -63,7 +63,7 @@ def slow(monkeypatch):
         monkeypatch.setattr(module, "time", SimpleNamespace(monotonic=cluster.monotonic))
     monkeypatch.setattr(limits, "ANSWER_SECONDS", SCALE * limits.ANSWER_SECONDS)
     monkeypatch.setattr(limits, "GROUP_SECONDS", 30)
-    monkeypatch.setattr(backlog, "_PAUSE_SECONDS", 30)
+    monkeypatch.setattr(unanswered, "_PAUSE_SECONDS", 30)
     monkeypatch.setattr(deadlines, "_OVERDUE_SECONDS", SCALE * deadlines._OVERDUE_SECONDS)  # noqa: SLF001
     monkeypatch.setattr("redpaxos.gateway.serving.libraries._DEADLINE_SHARE", SCALE * 0.8)
     return cluster

@@ -8,7 +8,7 @@ import redis
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.gateway import limits
 from redpaxos.gateway.data.store import LoopStore
-from redpaxos.gateway.serving import backlog, pipelines
+from redpaxos.gateway.serving import pipelines, unanswered
 from tests.gateway.gateways import write_users
 from tests.gateway.pipelines import NIL, OK, ONE, ZERO, ask, codes, send
 from tests.helpers.cluster import eventually
@@ -121,7 +121,7 @@ def test_a_lock_inside_multi_aborts_the_transaction_and_says_why(gateway):
 
 
 def test_no_write_of_a_pipeline_beyond_the_read_ahead_runs_without_its_lock(gateway, python, holder, monkeypatch):
-    monkeypatch.setattr(backlog, "_PAUSE_SECONDS", 30)
+    monkeypatch.setattr(unanswered, "_PAUSE_SECONDS", 30)
     replies = ask(gateway.raw(), "LOCK job waiter 600000 50", *[("SET", "n", bytes(50_000))] * 20)
     assert codes(replies) == codes([NIL]) + [TRYAGAIN] * 20
 
@@ -153,7 +153,7 @@ def test_the_renewal_of_a_librarys_lock_ends_the_wait(gateway, python, holder):
 
 
 def test_a_large_write_that_redis_py_sends_separately_waits_for_its_lock(gateway, python, holder, monkeypatch):
-    monkeypatch.setattr(backlog, "_PAUSE_SECONDS", 600)
+    monkeypatch.setattr(unanswered, "_PAUSE_SECONDS", 600)
     client = gateway.raw()
     client("SET", "mutex", "me", "NX", "PX", 600_000)  # A pool has lent the connection to a lock library before.
     send(client, WAIT)
@@ -189,7 +189,7 @@ def test_a_renewal_does_not_wait_for_each_of_many_waiters(python, holder):
     ],
 )
 def test_nothing_behind_tryagain_takes_effect(gateway, python, fail_next, monkeypatch, rest):
-    monkeypatch.setattr(backlog, "_PAUSE_SECONDS", 0)
+    monkeypatch.setattr(unanswered, "_PAUSE_SECONDS", 0)
     client = gateway.raw()
     fail_next(NotDoneError("no leader"))
     replies = codes(ask(client, "INCR first", *rest))
@@ -210,7 +210,7 @@ def test_a_pipeline_that_has_not_arrived_whole_gets_no_tryagain(gateway, fail_ne
 
 
 def test_a_write_that_arrives_after_its_lock_was_refused_does_not_run(gateway, holder, fail_next, monkeypatch):
-    monkeypatch.setattr(backlog, "_PAUSE_SECONDS", 0)
+    monkeypatch.setattr(unanswered, "_PAUSE_SECONDS", 0)
     client = gateway.raw()
     fail_next(NotDoneError("no leader"))
     client.socket.sendall(f"INCR a\r\n{WAIT}\r\nINCR n".encode())

@@ -11,7 +11,7 @@ from redpaxos.paxos.releases import FIRST_RELEASE, OLDEST_RELEASE
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.values import Append, Command, Part
 from redpaxos.rpc.futures import Reply
-from redpaxos.rpc.sessions.backlog import PendingOperation
+from redpaxos.rpc.sessions.unfinished import PendingOperation
 from tests.rpc.rig import MEMBERS, SEARCH, Rig
 from tests.rpc.samples import DECREE
 

@@ -12,7 +12,7 @@ from redpaxos.paxos.releases import CHANGES_RELEASE
 from redpaxos.paxos.requests.classes import ClassQueue
 from redpaxos.simulation import Simulate
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, OldLog, Plan
-from redpaxos.simulation.scenarios.targeted.copies import QUICK
+from redpaxos.simulation.scenarios.targeted.stale_stores import QUICK
 from tests.simulation.classes.books import FirstBook, SecondBook
 from tests.simulation.classes.plans import BOOK, Deployment, call_of
 from tests.simulation.classes.running import SITUATIONS, ClassSimulation, run

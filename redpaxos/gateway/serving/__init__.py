@@ -6,7 +6,7 @@ options        how a gateway is set up
 files          reads the users and the certificate, and reloads them on changes
 monitoring     the probes and the metrics, over HTTP
 connection     the bytes of one connection, and its limits
-backlog        a connection's unanswered requests, and which of them were sent together
+unanswered     a connection's unanswered requests, and which of them were sent together
 pipelines      what a waiting or failed command means for the commands behind it
 deadlines      how much time each request has left, counted from its arrival
 libraries      the client libraries that need a shorter deadline

@@ -8,11 +8,11 @@ import asyncio
 from typing import cast
 
 from redpaxos.gateway import limits
-from redpaxos.gateway.serving.backlog import Backlog
 from redpaxos.gateway.serving.deadlines import Deadlines
 from redpaxos.gateway.serving.dispatcher import Dispatcher
 from redpaxos.gateway.serving.pipelines import PipelineGuard
 from redpaxos.gateway.serving.shared import GatewayParts
+from redpaxos.gateway.serving.unanswered import Unanswered
 
 CHUNK_BYTES = 64 * 1024
 _POLL_SECONDS = 0.01
@@ -32,7 +32,7 @@ class GatewayConnection(asyncio.BufferedProtocol):
         self.answering: asyncio.Task[None] | None = None  # Set while there are requests.
         self._ending: asyncio.Future[None] = self._loop.create_future()  # Once it is done, no further command starts.
         self._gone: asyncio.Future[None] = self._loop.create_future()  # Once it is done, only lock releases commit.
-        self._backlog = Backlog()
+        self._backlog = Unanswered()
         self._guard = PipelineGuard(self._backlog)
         self._deadlines = Deadlines(self._backlog)
         self._dispatcher = Dispatcher(parts, self, self._guard, self._deadlines, ending=self._ending, gone=self._gone)

@@ -20,7 +20,7 @@ from redpaxos.gateway import limits
 from redpaxos.gateway.commands import WRITES
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS
-from redpaxos.gateway.serving.backlog import Backlog
+from redpaxos.gateway.serving.unanswered import Unanswered
 
 _LONG_SHARE = 2 / 3
 """A pipeline is long after it has made steady progress for this share of the deadline."""
@@ -46,7 +46,7 @@ class _Arrival(Struct):
 class Deadlines:
     """The deadlines of one connection's requests."""
 
-    def __init__(self, backlog: Backlog) -> None:
+    def __init__(self, backlog: Unanswered) -> None:
         self._backlog = backlog
         self._arrivals: deque[_Arrival] = deque()  # The first one belongs to the current step.
         self._step: Caller | None = None

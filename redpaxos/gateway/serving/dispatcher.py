@@ -17,13 +17,13 @@ from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS, WAIT_ENDED
 from redpaxos.gateway.data.locks import seconds_in
 from redpaxos.gateway.refusals import RefusalError, error_reply, outcome_of
 from redpaxos.gateway.serving import greetings
-from redpaxos.gateway.serving.backlog import ParsedRequest
 from redpaxos.gateway.serving.deadlines import Deadlines
 from redpaxos.gateway.serving.greetings import Greeting
 from redpaxos.gateway.serving.pipelines import BEHIND_FAILURE, PipelineGuard, Result, may_wait
 from redpaxos.gateway.serving.shared import GatewayParts
 from redpaxos.gateway.serving.subscriptions import Topics, Wire
 from redpaxos.gateway.serving.transactions import PreparedCommand, Transactions
+from redpaxos.gateway.serving.unanswered import ParsedRequest
 from redpaxos.gateway.users import User
 
 type _Handler = Callable[[Caller, list[bytes]], Awaitable[PreparedCommand | bytes]]

@@ -23,7 +23,7 @@ from redpaxos.gateway import limits
 from redpaxos.gateway.commands import KEY_FINDERS, SCRIPT_COMMANDS, WRITES
 from redpaxos.gateway.data.lock_groups import LOCK_COMMANDS
 from redpaxos.gateway.refusals import RefusalError
-from redpaxos.gateway.serving.backlog import Backlog, ParsedRequest
+from redpaxos.gateway.serving.unanswered import ParsedRequest, Unanswered
 
 type Result = RedpaxosError | bytes
 
@@ -51,7 +51,7 @@ class PipelineGuard:
     Each attribute whose name ends in `_until` is the backlog offset up to which a rule applies.
     """
 
-    def __init__(self, backlog: Backlog) -> None:
+    def __init__(self, backlog: Unanswered) -> None:
         self._backlog = backlog
         self._loop = asyncio.get_running_loop()
         self._wait_ended: asyncio.Future[None] = self._loop.create_future()

@@ -5,7 +5,7 @@ command_checks     validates a command, and compares it with entries
 size_limit         keeps the refusal of a large published value final, while the limits differ
 verdicts           decides what the evidence proves about a command
 command_responses  builds the outcomes and announcements of commands
-backlog            the published proposals that a node keeps in case it becomes the leader
+kept_proposals     the published proposals that a node keeps in case it becomes the leader
 waiting_commands   tracks the commands that are waiting for their outcome
 early_decisions    remembers decisions that arrived before their published proposal
 anonymous_copies   decides which copies of proposals without an id a new leader still proposes

@@ -6,7 +6,7 @@ and so executes a duplicate operation only once. See Ongaro, "Consensus: Bridgin
 
 table       the sessions of one client, one for each time to live
 session     opens a session, sends its operations, and decides between done, not done and unknown
-backlog     which operations are queued, and which are in flight
+unfinished  which operations are queued, and which are in flight
 resending   when to resend an operation
 keep_alive  when to send a keep-alive, and when to suspect that the session has expired
 deadlines   when an operation times out
@@ -16,9 +16,9 @@ closing     closes sessions, and waits for the cluster to confirm that a closed 
 The *backlog* holds the unfinished operations. A *keep-alive* is an empty operation that renews the session.
 """
 
-from redpaxos.rpc.sessions.backlog import PendingOperation
 from redpaxos.rpc.sessions.keep_alive import SURE_PART
 from redpaxos.rpc.sessions.session import ClientSession
 from redpaxos.rpc.sessions.table import ClientSessions
+from redpaxos.rpc.sessions.unfinished import PendingOperation
 
 __all__ = ["SURE_PART", "ClientSession", "ClientSessions", "PendingOperation"]

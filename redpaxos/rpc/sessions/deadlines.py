@@ -7,7 +7,7 @@ from collections.abc import Callable
 from math import inf
 
 from redpaxos.rpc.loop import Loop, Timer, cancel_timer
-from redpaxos.rpc.sessions.backlog import PendingOperation, SessionBacklog
+from redpaxos.rpc.sessions.unfinished import PendingOperation, SessionBacklog
 
 _PAUSE_PER_OPERATION_SECONDS = 2e-6
 """A check scans all operations. The minimum interval between checks grows with their number, to keep checks cheap."""

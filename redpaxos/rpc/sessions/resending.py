@@ -10,7 +10,7 @@ from typing import NamedTuple
 from redpaxos.paxos.retry import PROMPT_SECONDS, backoff
 from redpaxos.paxos.settings import CallSettings
 from redpaxos.rpc.loop import Loop, Timer, cancel_timer
-from redpaxos.rpc.sessions.backlog import PendingOperation
+from redpaxos.rpc.sessions.unfinished import PendingOperation
 
 
 class EndedRound(NamedTuple):

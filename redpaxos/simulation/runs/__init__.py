@@ -4,7 +4,7 @@ simulation       runs one plan, and returns the result
 fault_injection  injects the faults of a plan, and restores the core at the end
 member_changes   removes members, and lets nodes rejoin on empty disks
 retirements      loses nodes with their disks, and replaces proposers and learners as an operator would
-copies           reverts disks to copies, starts clones, and wipes all disks
+clones           reverts disks to copies, starts clones, and wipes all disks
 damage           flips bits in rows and keys, loses page writes, and checks that the nodes detect this
 old_logs         fills the stores as a cluster of an old release has left them
 retries          publishes proposals again, until each has a final answer

@@ -76,7 +76,7 @@ class Nemesis:
         self.leader: Callable[[], str] = lambda: ""
         # Lets a node join the members or replace one.
         self.add_member: Callable[[SimulatedNode, str, Membership], None] = lambda node, lost, members: None
-        # Causes the faults of copies.py.
+        # Causes the faults of clones.py.
         self.copy: Callable[[Fault], None] = lambda fault: None
         # Causes the faults of damage.py.
         self.damage: Callable[[Fault], None] = lambda fault: None

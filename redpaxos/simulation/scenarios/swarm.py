@@ -20,7 +20,6 @@ from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, Fault, Lin
 from redpaxos.simulation.scenarios.targeted.answers import draw_takeovers
 from redpaxos.simulation.scenarios.targeted.appends import with_appends
 from redpaxos.simulation.scenarios.targeted.contention import with_contention
-from redpaxos.simulation.scenarios.targeted.copies import after_bootstrap, copying, with_copies
 from redpaxos.simulation.scenarios.targeted.damage import with_damage
 from redpaxos.simulation.scenarios.targeted.disks import lose_disk_of_voter, roll_back_proposer, with_real_stores
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import (
@@ -42,6 +41,7 @@ from redpaxos.simulation.scenarios.targeted.sequential import (
     sequential,
     with_general_paths,
 )
+from redpaxos.simulation.scenarios.targeted.stale_stores import after_bootstrap, copying, with_copies
 from redpaxos.simulation.scenarios.targeted.streams import with_streams
 from redpaxos.simulation.scenarios.targeted.upgrades import with_releases
 from redpaxos.simulation.scenarios.workloads import draw_clients, with_fresh_values

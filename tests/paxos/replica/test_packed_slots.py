@@ -13,8 +13,8 @@ from redpaxos.paxos.messages.wire import Decided, Heartbeat
 from redpaxos.paxos.replica.appender import Appender
 from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.requests.byte_limit import ByteLimit
-from redpaxos.paxos.scrub.copies import send_learned
 from redpaxos.paxos.scrub.repair import Repair
+from redpaxos.paxos.scrub.replies import send_learned
 from redpaxos.paxos.slots.batch import decode_batch, encode_batch
 from redpaxos.paxos.slots.entries import entries_of
 from redpaxos.paxos.slots.forms import Form, form_of

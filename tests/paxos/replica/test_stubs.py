@@ -9,8 +9,8 @@ from redpaxos.paxos.messages.repair import AskCopy
 from redpaxos.paxos.messages.wire import Decided
 from redpaxos.paxos.notes import decode_notes
 from redpaxos.paxos.replica.digests import Digests
-from redpaxos.paxos.scrub.copies import send_learned
 from redpaxos.paxos.scrub.repair import Repair
+from redpaxos.paxos.scrub.replies import send_learned
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.slots.forms import Form, form_of
 from redpaxos.paxos.storage.damage import Damage

@@ -34,10 +34,10 @@ from redpaxos.paxos.messages.wire import (
 )
 from redpaxos.paxos.published.parsing import parse_request
 from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
-from redpaxos.paxos.requests.backlog import SWEEPS_PER_TIMEOUT
 from redpaxos.paxos.requests.commands import SWEEP, CommandHandler
 from redpaxos.paxos.requests.erasing import EraseHandler
 from redpaxos.paxos.requests.json_reads import NEXT_READ
+from redpaxos.paxos.requests.kept_proposals import SWEEPS_PER_TIMEOUT
 from redpaxos.paxos.requests.log_pages import CONTINUE
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.formats import RELEASE

@@ -10,8 +10,8 @@ from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.members import first_members
 from redpaxos.paxos.messages.local import DamageFound, DamageRepaired
 from redpaxos.paxos.messages.repair import AskCopy, LearnedCopy, LearnedRow, VoteCopy
-from redpaxos.paxos.scrub.copies import send_learned, send_vote
 from redpaxos.paxos.scrub.repair import FAILED_ATTEMPT_COUNT, REPAIR, Repair
+from redpaxos.paxos.scrub.replies import send_learned, send_vote
 from redpaxos.paxos.slots.rewriting import compacted, reduced, without_values
 from redpaxos.paxos.storage.damage import Damage
 from redpaxos.paxos.storage.records import Horizon, KnownChosen, Learned, PeerStore, Truncated, Voted

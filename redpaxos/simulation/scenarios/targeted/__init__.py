@@ -1,7 +1,7 @@
 """Plans that target specific scenarios, which random plans rarely reach.
 
 disks              a proposer with a stale log, a voter that loses its disk, and production stores on real files
-copies             disks are reverted to copies, nodes are cloned, and all disks are wiped
+stale_stores       disks are reverted to copies, nodes are cloned, and all disks are wiped
 dueling_proposers  several proposers compete
 members            members are replaced, added and removed, and come back under their names
 ephemeral_keys     keys that end with their session, or with a TTL

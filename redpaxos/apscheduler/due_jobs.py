@@ -19,7 +19,7 @@ _REFUSED_SECONDS = 10.0
 """How long a scheduler skips a job after it has failed to reserve or start the job."""
 
 
-class Backlog:
+class DueJobs:
     """The due jobs that one scheduler has listed but not yet tried, earliest first."""
 
     def __init__(self, timetable: Callable[[], Timetable]) -> None:

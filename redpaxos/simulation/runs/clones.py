@@ -29,7 +29,7 @@ _POLL_SECONDS = 0.05
 _EMPTY_SECONDS = 0.2
 
 
-class Copies:
+class Clones:
     """Injects the faults that revert, clone or wipe disks, and the fault that bootstraps a second cluster."""
 
     def __init__(

@@ -51,7 +51,7 @@ def has_value(command: LogCommand) -> bool:
     return type(command) is not Command or bool(command.value)
 
 
-class Backlog:
+class KeptProposals:
     """Proposals in arrival order.
 
     Once the backlog reaches `limit_bytes`, it keeps only the ids of new proposals, so that the node can reject those

@@ -24,7 +24,7 @@ _PAUSE_SECONDS = 0.25
 """The pieces of a pipeline follow each other within this time."""
 
 
-class Backlog:
+class Unanswered:
     """Parses requests one group at a time, and infers which were sent together."""
 
     def __init__(self) -> None:

@@ -13,7 +13,7 @@ from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import CLONED, EMPTIED, REVERTED, SECOND_BOOTSTRAP
 from redpaxos.simulation.scenarios.plan import Fault
 from redpaxos.simulation.scenarios.swarm import draw_any
-from redpaxos.simulation.scenarios.targeted.copies import clone_beside_original, copying, emptying, revert_voter
+from redpaxos.simulation.scenarios.targeted.stale_stores import clone_beside_original, copying, emptying, revert_voter
 from redpaxos.simulation.world.memory import save_memory
 
 
