@@ -19,7 +19,7 @@ _log = logging.getLogger(__name__)
 class MemoryTransport:
     """One endpoint of a hub."""
 
-    has_one_order = True  # See marks.py.
+    has_one_order = True  # See bookmarks.py.
     is_in_process = True  # See PubSub in custom.py.
 
     def __init__(self, hub: MemoryHub) -> None:

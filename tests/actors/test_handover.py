@@ -11,7 +11,7 @@ import pytest
 import redpaxos
 from redpaxos.actors import Accept, Acceptor, Proposer, memory_network, redis_network
 from redpaxos.node.node import retire
-from redpaxos.transport.marks import mark_channel
+from redpaxos.transport.bookmarks import bookmark_channel
 from tests.helpers.inbox import Inbox, wait_until
 from tests.helpers.servers import RedisServer, free_port
 
@@ -84,8 +84,8 @@ def test_a_planned_handover_commits_each_equal_value_once(network, cause):
 
 
 @pytest.mark.server
-@pytest.mark.parametrize(("mode", "has_mark"), [("no", True), ("yes", False)])
-def test_no_mark_is_trusted_on_a_redis_cluster_whose_nodes_each_have_their_own_order(mode, has_mark):
+@pytest.mark.parametrize(("mode", "has_bookmark"), [("no", True), ("yes", False)])
+def test_no_bookmark_is_trusted_on_a_redis_cluster_whose_nodes_each_have_their_own_order(mode, has_bookmark):
     with ExitStack() as stack:
         server = stack.enter_context(RedisServer("--cluster-enabled", mode, "--cluster-port", str(free_port())))
         network = redis_network(server.url)
@@ -97,11 +97,11 @@ def test_no_mark_is_trusted_on_a_redis_cluster_whose_nodes_each_have_their_own_o
         client = stack.enter_context(redpaxos.connect(transport=network, cluster=network.cluster, timeout=SECONDS))
         endpoint = stack.enter_context(closing(network()))
         proposals = f"redpaxos:{network.cluster}:propose"
-        marks = Inbox()
-        endpoint.subscribe(mark_channel(proposals), marks.deliver)
+        bookmarks = Inbox()
+        endpoint.subscribe(bookmark_channel(proposals), bookmarks.deliver)
         endpoint.publish(proposals, b'{"value": "tick"}')
         wait_until(lambda: list(client.log()), "the proposal is committed", SECONDS)
         client.transfer_lead(successor)
-        endpoint.publish(mark_channel(proposals), b"end")
-        deliveries = marks.wait_until(lambda seen: (mark_channel(proposals), b"end") in seen)
-        assert (len(deliveries) > 1, len(list(client.log()))) == (has_mark, 1)
+        endpoint.publish(bookmark_channel(proposals), b"end")
+        deliveries = bookmarks.wait_until(lambda seen: (bookmark_channel(proposals), b"end") in seen)
+        assert (len(deliveries) > 1, len(list(client.log()))) == (has_bookmark, 1)

@@ -5,7 +5,7 @@ A vote that follows 100,000 published requests cannot be read before them. Two s
 1. split() cuts the burst's payloads out of the received bytes, which is much cheaper than parsing them as replies.
 2. `BurstQueue` holds those payloads, and each poll delivers only a part of them.
 
-The bulk channel's payloads and its marks (../marks.py) keep their order. A second connection would separate the
+The bulk channel's payloads and its bookmarks (../bookmarks.py) keep their order. A second connection would separate the
 channels too, but small servers have none to spare, and an ACL may forbid the commands that count connections or move a
 subscription.
 """
@@ -13,8 +13,8 @@ subscription.
 from collections import deque
 from typing import Any, NamedTuple
 
+from redpaxos.transport.bookmarks import as_bookmark, bookmark_channel
 from redpaxos.transport.channel_names import encode_name
-from redpaxos.transport.marks import as_mark, mark_channel
 from redpaxos.transport.redis.subscriptions import Subscription, Subscriptions
 
 PART_COUNT = 4000
@@ -77,7 +77,7 @@ class BurstQueue:
     def __init__(self, subscriptions: Subscriptions, subscription: Subscription) -> None:
         self._subscriptions = subscriptions
         self._subscription = subscription
-        self._mark_head = [b"message", encode_name(mark_channel(subscription.name))]
+        self._bookmark_head = [b"message", encode_name(bookmark_channel(subscription.name))]
         key = subscription.key
         self.header = b"*3\r\n$7\r\nmessage\r\n$%d\r\n%b\r\n$" % (len(key), key)
         # The lists of payloads with their sizes, for each server that has any. The servers advance together, because a
@@ -100,8 +100,8 @@ class BurstQueue:
                 payloads += reply.payloads
             elif type(reply) is list and reply[:2] == head:
                 payloads.append(reply[2])
-            elif type(reply) is list and reply[:2] == self._mark_head:
-                payloads.append(as_mark(reply[2]))
+            elif type(reply) is list and reply[:2] == self._bookmark_head:
+                payloads.append(as_bookmark(reply[2]))
             else:
                 others.append(reply)
         for start in range(0, len(payloads), PART_COUNT):

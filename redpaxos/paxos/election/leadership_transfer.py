@@ -83,11 +83,11 @@ class Copies(Protocol):
         ...
 
     def begin_drain(self) -> int:
-        """Have a mark published (paxos/requests/marks.py), and return the number of the newest copy."""
+        """Have a bookmark published (paxos/requests/bookmarks.py), and return the number of the newest copy."""
         ...
 
     def is_draining(self, number: int) -> bool:
-        """Return whether the mark has yet to arrive, or a copy from before it or up to this number is pending."""
+        """Return whether the bookmark has yet to arrive, or a copy from before it or up to this number is pending."""
         ...
 
     def leftovers(self) -> Leftovers | None:
@@ -310,7 +310,7 @@ class LeadershipTransfer:
         phase = self.phase
         if phase.awaited_number is None:
             phase.awaited_number = self._copies.begin_drain()
-            # Even a `Ready` in the last tick must leave time for the mark. Without it, equal values can be lost.
+            # Even a `Ready` in the last tick must leave time for the bookmark. Without it, equal values can be lost.
             phase.ticks_left = max(phase.ticks_left, self._take_over_ticks // 2)
             phase.spare_ticks = max(1, phase.ticks_left // 2)
         return phase.ticks_left > phase.spare_ticks and self._copies.is_draining(phase.awaited_number)

@@ -9,7 +9,7 @@ kept_proposals     the published proposals that a node keeps in case it becomes 
 waiting_commands   tracks the commands that are waiting for their outcome
 early_decisions    remembers decisions that arrived before their published proposal
 anonymous_copies   decides which copies of proposals without an id a new leader still proposes
-marks              tells a successor exactly which of those proposals are left
+bookmarks          tells a successor exactly which of those proposals are left
 delays             accepts and cancels delayed proposals, and appends their values when they are due
 decrees            decides write-once named values, and lists their names
 key_expiry         expires keys that have a time to live

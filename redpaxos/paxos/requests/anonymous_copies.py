@@ -7,10 +7,10 @@ A planned handover must neither lose nor double a proposal, so it uses their ord
 the same order, and the leader proposes them in that order. So the copies up to that of the leader's last decision are
 decided, and the later ones are not. The leader sends that decision's checksum, in case its values are trimmed too.
 
-A mark identifies a copy's place in that order (marks.py). Without one, only its values do. If they repeat or copies are
-missing, the successor relies on the leader, which first commits what was waiting when the successor became ready
-(paxos/election/leadership_transfer.py). The successor then drops all doubtful copies. If the leader ran out of time,
-the successor rather doubles than loses one.
+A bookmark identifies a copy's place in that order (bookmarks.py). Without one, only its values do. If they repeat or
+copies are missing, the successor relies on the leader, which first commits what was waiting when the successor became
+ready (paxos/election/leadership_transfer.py). The successor then drops all doubtful copies. If the leader ran out of
+time, the successor rather doubles than loses one.
 
 A proposal that can conflict is never doubtful. Its copy is dropped, because it must not be committed after a refusal.
 """
@@ -19,9 +19,9 @@ from collections.abc import Callable
 
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.messages.leadership import Leftovers
+from redpaxos.paxos.requests.bookmarks import Bookmarks
 from redpaxos.paxos.requests.command_checks import is_plain
 from redpaxos.paxos.requests.early_decisions import values_checksum
-from redpaxos.paxos.requests.marks import Marks
 from redpaxos.paxos.requests.waiting_commands import WaitingCommand, WaitingCommands
 from redpaxos.paxos.values import LogCommand
 
@@ -32,7 +32,7 @@ class AnonymousCopies:
     def __init__(self, context: NodeContext, waiting: WaitingCommands, next_slot: Callable[[], int]) -> None:
         self._waiting = waiting
         self._next_slot = next_slot
-        self.marks = Marks(context, waiting)
+        self.bookmarks = Bookmarks(context, waiting)
         # The number of the newest such proposal. Its copy has that number in its key.
         self.last_number = 0
         # The checksum of the last plain command that was executed with its values, or 0.
@@ -53,27 +53,27 @@ class AnonymousCopies:
     def note_arrival(self, command: LogCommand, reply: str) -> None:
         """Number a published proposal without an id."""
         self.last_number += 1
-        self.marks.note_arrival(command, reply, self.last_number)
+        self.bookmarks.note_arrival(command, reply, self.last_number)
 
-    def note_mark(self, mark: bytes) -> None:
-        """Record a mark, after all proposals that have arrived before it."""
-        self.marks.note_mark(mark, self.last_number)
+    def note_bookmark(self, bookmark: bytes) -> None:
+        """Record a bookmark, after all proposals that have arrived before it."""
+        self.bookmarks.note_bookmark(bookmark, self.last_number)
 
     def begin_drain(self) -> int:
-        """Return the number of the newest copy. Have a mark published, unless all proposals have had an id."""
+        """Return the number of the newest copy. Have a bookmark published, unless all proposals have had an id."""
         if self.last_number or self.last_checksum:
-            self.marks.request()
+            self.bookmarks.request()
         else:
-            self.marks.forget()
+            self.bookmarks.forget()
         return self.last_number
 
     def is_draining(self, number: int) -> bool:
-        """Return whether the mark has yet to arrive, or a copy from before it or up to this number is pending."""
-        return bool(self.marks.awaited) or self.is_waiting_through(max(number, self.marks.number))
+        """Return whether the bookmark has yet to arrive, or a copy from before it or up to this number is pending."""
+        return bool(self.bookmarks.awaited) or self.is_waiting_through(max(number, self.bookmarks.number))
 
     def leftovers(self) -> Leftovers | None:
         """Return the report for a successor, if one is possible."""
-        return self.marks.report(self._next_slot())
+        return self.bookmarks.report(self._next_slot())
 
     def drop_all(self) -> None:
         """Drop all copies, and the doubts about them."""

@@ -494,35 +494,35 @@ def test_a_leader_that_commits_its_last_proposals_stops_once_it_is_deposed(last)
     assert transfer.handle("p1", last).send_local == (ReadyToStop(),)
 
 
-def test_the_leader_waits_for_its_mark_and_for_the_proposals_before_it():
+def test_the_leader_waits_for_its_bookmark_and_for_the_proposals_before_it():
     node, transfer = leading_with_a_waiting_proposal()
     node.execute(GREEN, ballot=FIRST)
     copies = node.handler.anonymous
-    copies.marks.is_supported = lambda: True
+    copies.bookmarks.is_supported = lambda: True
     transfer.handle("client", REQUEST)
     assert transfer.handle("p2", Ready(FIRST)) == NOTHING
     node.publish(GREEN)
-    copies.note_mark(copies.marks.due)
+    copies.note_bookmark(copies.bookmarks.due)
     node.publish(GREEN)
     assert transfer.handle("p2", Ready(FIRST)) == NOTHING
     node.execute(GREEN, ballot=FIRST)
     assert PauseProposing("p2") in transfer.handle("p2", Ready(FIRST)).send_local
     (sent,) = transfer.handle("p1", NothingInFlight()).send
     leftovers = sent.message.leftovers
-    assert (leftovers.mark, leftovers.next_slot, leftovers.pending) == (copies.marks.due, 2, (0,))
+    assert (leftovers.bookmark, leftovers.next_slot, leftovers.pending) == (copies.bookmarks.due, 2, (0,))
 
 
 @pytest.mark.parametrize(("cause", "ticks"), [(REQUEST, READY_TICKS), (PrepareToStop(), TAKE_OVER_TICKS)])
-def test_the_leader_waits_for_its_mark_even_if_the_transferee_becomes_ready_in_the_last_tick(cause, ticks):
+def test_the_leader_waits_for_its_bookmark_even_if_the_transferee_becomes_ready_in_the_last_tick(cause, ticks):
     node, transfer = leading_with_a_waiting_proposal()
     node.execute(GREEN, ballot=FIRST)
     copies = node.handler.anonymous
-    copies.marks.is_supported = lambda: True
+    copies.bookmarks.is_supported = lambda: True
     transfer.handle("client", cause)
     let_time_pass(transfer, ticks - 1)
     assert transfer.handle("p2", Ready(FIRST)) == NOTHING
-    copies.note_mark(copies.marks.due)
+    copies.note_bookmark(copies.bookmarks.due)
     assert let_time_pass(transfer, 1).send[0].message == AskReady(FIRST, 0)
     assert PauseProposing("p2") in transfer.handle("p2", Ready(FIRST)).send_local
     (sent,) = transfer.handle("p1", NothingInFlight()).send
-    assert sent.message.leftovers.mark == copies.marks.due
+    assert sent.message.leftovers.bookmark == copies.bookmarks.due

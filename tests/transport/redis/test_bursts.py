@@ -13,8 +13,8 @@ import redis
 from cryptography.x509 import IPAddress
 
 from redpaxos.transport.base import TransportError
+from redpaxos.transport.bookmarks import Bookmark, bookmark_channel, subscribe_to_bookmarks
 from redpaxos.transport.credentials import WithLogin
-from redpaxos.transport.marks import Mark, mark_channel, subscribe_to_marks
 from redpaxos.transport.redis import bursts, polled
 from redpaxos.transport.redis.polled import PolledTransport
 from redpaxos.transport.redis.subscriptions import make_subscription
@@ -41,7 +41,7 @@ class Receiver:
         self.votes = []
         self.transport.offer_single_payloads(self._deliver, self._offer)
         self.transport.subscribe_bulk("bulk", self._deliver, self._deliver_many)
-        subscribe_to_marks(self.transport, "bulk", self._deliver)
+        subscribe_to_bookmarks(self.transport, "bulk", self._deliver)
         self.transport.subscribe("votes", lambda *_: self.votes.append(len(self.payloads)))
         self.poll_until(lambda: not self.transport.stats().problem)
 
@@ -115,16 +115,16 @@ def queue_burst(monkeypatch, server, receiver, count=1000):
     assert len(receiver.payloads) < count / 2
 
 
-def test_a_mark_keeps_its_place_in_a_burst_and_outside_one(monkeypatch, server, receive):
+def test_a_bookmark_keeps_its_place_in_a_burst_and_outside_one(monkeypatch, server, receive):
     receiver = receive(server.url)
-    server.cli("PUBLISH", mark_channel("bulk"), "first")
+    server.cli("PUBLISH", bookmark_channel("bulk"), "first")
     receiver.poll_until(lambda: receiver.payloads)
     queue_burst(monkeypatch, server, receiver)
-    server.cli("PUBLISH", mark_channel("bulk"), "m" * 1000)
+    server.cli("PUBLISH", bookmark_channel("bulk"), "m" * 1000)
     server.cli("PUBLISH", "bulk", "end")
     receiver.poll_until(lambda: receiver.payloads[-1] == b"end")
-    names = [("mark", each.name) if type(each) is Mark else each for each in receiver.payloads]
-    assert names == [("mark", b"first"), *numbers(1000), ("mark", b"m" * 128), b"end"]
+    names = [("bookmark", each.name) if type(each) is Bookmark else each for each in receiver.payloads]
+    assert names == [("bookmark", b"first"), *numbers(1000), ("bookmark", b"m" * 128), b"end"]
 
 
 def test_a_vote_overtakes_a_burst_which_arrives_whole_in_bounded_lists(monkeypatch, server, receive):

@@ -121,7 +121,8 @@ FEATURES = {
     ),
     "erasures": Feature(run_erasures, ("paxos.", "actors.cycles.wipe_driver", "actors.storage.", "client.")),
     "handovers": Feature(
-        run_handover, ("paxos.requests.anonymous_copies", "paxos.requests.marks", "paxos.election.leadership_transfer")
+        run_handover,
+        ("paxos.requests.anonymous_copies", "paxos.requests.bookmarks", "paxos.election.leadership_transfer"),
     ),
     "restores": Feature(run_on_slow_links, ("paxos.",)),
     "reduced": Feature(lambda seed: run_checked(seed)[0], ("paxos.",)),

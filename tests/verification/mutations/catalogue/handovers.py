@@ -3,7 +3,7 @@
 from tests.verification.mutations.mutant import Mutant
 
 _COPIES = "tests/paxos/requests/test_anonymous_copies.py"
-_MARKS = "tests/paxos/requests/test_marks.py"
+_BOOKMARKS = "tests/paxos/requests/test_bookmarks.py"
 _HANDOVER = "a planned handover neither loses nor doubles a proposal"
 
 MUTANTS = (
@@ -41,13 +41,13 @@ MUTANTS = (
         "::test_the_leader_first_commits_what_was_waiting_when_the_transferee_became_ready",
     ),
     Mutant(
-        "a leader has no time for its mark if the successor is ready late",
+        "a leader has no time for its bookmark if the successor is ready late",
         "LeadershipTransfer._awaits_copies",
         "max(phase.ticks_left, self._take_over_ticks // 2)",
         "phase.ticks_left",
         _HANDOVER,
         "tests/paxos/election/test_leadership_transfer.py"
-        "::test_the_leader_waits_for_its_mark_even_if_the_transferee_becomes_ready_in_the_last_tick",
+        "::test_the_leader_waits_for_its_bookmark_even_if_the_transferee_becomes_ready_in_the_last_tick",
     ),
     Mutant(
         "a successor keeps the early decisions of its outage",
@@ -55,22 +55,22 @@ MUTANTS = (
         "self._early_decisions.forget_anonymous()",
         "None",
         _HANDOVER,
-        f"{_MARKS}::test_decisions_of_missed_proposals_cost_the_successor_no_equal_one",
+        f"{_BOOKMARKS}::test_decisions_of_missed_proposals_cost_the_successor_no_equal_one",
     ),
     Mutant(
-        "a successor trusts a report although it has missed a proposal since the mark",
-        "Marks.note_report",
+        "a successor trusts a report although it has missed a proposal since the bookmark",
+        "Bookmarks.note_report",
         "leftovers.checksum == self._checksum(leftovers.count)",
         "True",
         _HANDOVER,
-        f"{_MARKS}::test_a_successor_with_another_list_does_not_revive_a_refused_append",
+        f"{_BOOKMARKS}::test_a_successor_with_another_list_does_not_revive_a_refused_append",
     ),
     Mutant(
         "a successor trusts a report that is older than its log",
-        "Marks.note_report",
+        "Bookmarks.note_report",
         "leftovers.next_slot < next_slot",
         "False",
         _HANDOVER,
-        f"{_MARKS}::test_a_report_that_is_older_than_the_log_doubles_nothing",
+        f"{_BOOKMARKS}::test_a_report_that_is_older_than_the_log_doubles_nothing",
     ),
 )

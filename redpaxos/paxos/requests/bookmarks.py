@@ -4,11 +4,11 @@ A follower matches each decision to its oldest copy with the same values. After 
 whose proposals it has missed. If values repeat, it then matches the wrong copies, and nothing in the log shows that.
 
 One Redis server gives all proposers the published messages in the same order. So a leader that hands over publishes a
-*mark* in that order (transport/marks.py), and every proposer lists the proposals without an id that arrive after it.
-The leader then reports which of those it has left, and includes any earlier ones that it had no time to commit. The
-successor replaces its copies with these.
+*bookmark* in that order (transport/bookmarks.py), and every proposer lists the proposals without an id that arrive
+after it. The leader then reports which of those it has left, and includes any earlier ones that it had no time to
+commit. The successor replaces its copies with these.
 
-Without a mark, or if the two lists differ, the successor relies on the values (anonymous_copies.py).
+Without a bookmark, or if the two lists differ, the successor relies on the values (anonymous_copies.py).
 """
 
 from collections.abc import Callable
@@ -24,12 +24,12 @@ from redpaxos.paxos.requests.waiting_commands import Duplicate, WaitingCommands,
 from redpaxos.paxos.values import LogCommand
 
 _LIMIT_COUNT = 10_000
-# A report is sent repeatedly, so it includes proposals from before the mark only up to this size.
+# A report is sent repeatedly, so it includes proposals from before the bookmark only up to this size.
 _EARLIER_BYTES = 512 * 1024
 
 
 class _Arrival(Struct, frozen=True, gc=False):
-    """A proposal without an id that has arrived after the mark."""
+    """A proposal without an id that has arrived after the bookmark."""
 
     command: LogCommand
     reply: str
@@ -41,23 +41,23 @@ class _Arrival(Struct, frozen=True, gc=False):
     is_too_large: bool
 
 
-class Marks:
-    """One proposer's list of the proposals since the last mark."""
+class Bookmarks:
+    """One proposer's list of the proposals since the last bookmark."""
 
     def __init__(self, context: NodeContext, waiting: WaitingCommands) -> None:
         self._context = context
         self._waiting = waiting
-        # Set by the event loop. Returns whether its transport can publish a mark.
+        # Set by the event loop. Returns whether its transport can publish a bookmark.
         self.is_supported: Callable[[], bool] = bool
-        # The mark that the event loop must publish, or empty.
+        # The bookmark that the event loop must publish, or empty.
         self.due = b""
-        # The last mark that this node has requested, until it arrives.
+        # The last bookmark that this node has requested, until it arrives.
         self.awaited = b""
         self._requested_count = 0
-        # The last mark that has arrived, and the number of the newest copy at that time.
-        self._mark = b""
+        # The last bookmark that has arrived, and the number of the newest copy at that time.
+        self._bookmark = b""
         self.number = 0
-        # Whether `_arrivals` has all proposals since that mark.
+        # Whether `_arrivals` has all proposals since that bookmark.
         self._is_listing = False
         self._arrivals: list[_Arrival] = []
         self._size_bytes = 0
@@ -66,23 +66,23 @@ class Marks:
         self.leftovers: Leftovers | None = None
 
     def request(self) -> None:
-        """Have a new mark published, if that is possible."""
+        """Have a new bookmark published, if that is possible."""
         if self.is_supported():
             self.forget()
             self._requested_count += 1
             self.due = f"{self._context.node} {self._context.incarnation} {self._requested_count}".encode()
             self.awaited = self.due
 
-    def note_mark(self, mark: bytes, number: int) -> None:
-        """Begin a new list, because this mark has arrived after the copy with this number."""
+    def note_bookmark(self, bookmark: bytes, number: int) -> None:
+        """Begin a new list, because this bookmark has arrived after the copy with this number."""
         self.forget()
-        self._mark = mark
+        self._bookmark = bookmark
         self._is_listing = True
         self.number = number
         settings = self._context.settings
         seconds = settings.request_timeout_seconds + 4 * settings.election_timeout_seconds
         self._expires_at = self._context.time.milliseconds + 1000 * seconds
-        if mark == self.awaited:
+        if bookmark == self.awaited:
             self.awaited = b""
 
     def note_arrival(self, command: LogCommand, reply: str, number: int) -> None:
@@ -114,15 +114,17 @@ class Marks:
             return None
         pending = [index for index, each in enumerate(self._arrivals) if (each.number,) in self._waiting.by_key]
         count = len(self._arrivals)
-        return Leftovers(self._mark, next_slot, count, self._checksum(count), tuple(pending), earlier)
+        return Leftovers(self._bookmark, next_slot, count, self._checksum(count), tuple(pending), earlier)
 
     def has_missed(self, take_over: TakeOver) -> bool:
-        """Return whether this node may lack proposals that the leader leaves, as after a restart since the mark."""
-        return self.is_supported() and take_over.leftovers is not None and take_over.leftovers.mark != self._mark
+        """Return whether this node may lack proposals that the leader leaves, as after a restart since the bookmark."""
+        return (
+            self.is_supported() and take_over.leftovers is not None and take_over.leftovers.bookmark != self._bookmark
+        )
 
     def note_report(self, leftovers: Leftovers | None, next_slot: int) -> None:
         """Keep the leader's report if it describes the start of this node's list, and no later slot is executed."""
-        if leftovers is None or leftovers.mark != self._mark or leftovers.next_slot < next_slot:
+        if leftovers is None or leftovers.bookmark != self._bookmark or leftovers.next_slot < next_slot:
             return
         if (
             self._is_listing
