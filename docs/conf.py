@@ -13,14 +13,8 @@ import redpaxos
 
 INTERNAL_MEMBERS = (
     "CHECK_NAME_AND_SECRET",
-    "carry_out",
-    "give_back",
-    "hand_in",
-    "is_closed",
-    "keep_alive",
     "seconds",
     "session",
-    "why_silent",
 )
 """The reference leaves these out, because they are public only for other modules of redpaxos."""
 REFERENCES = {

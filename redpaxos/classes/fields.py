@@ -16,7 +16,7 @@ from typing import Any, get_args, get_origin
 
 import msgspec
 from msgspec import Struct
-from msgspec.inspect import CustomType, Field, type_info
+from msgspec.inspect import CustomType, Field, Type, type_info
 from msgspec.msgpack import encode
 
 from redpaxos.classes.declarations import field_hints, require_unambiguous
@@ -29,6 +29,18 @@ _SCALARS = frozenset({int, str, bytes, bool, type(None)})
 _DEPTH = 100
 
 
+def _has_custom_type(part: object, seen: set[int]) -> bool:
+    """Return whether msgspec's description of a type, which may be recursive, has a class that it cannot encode."""
+    if isinstance(part, CustomType):
+        return True
+    if isinstance(part, tuple):
+        return any(_has_custom_type(each, seen) for each in part)
+    if not isinstance(part, Type | Field) or id(part) in seen:
+        return False
+    seen.add(id(part))
+    return _has_custom_type(msgspec.structs.astuple(part), seen)
+
+
 class Annotation:
     """Encodes and decodes the values of one annotation.
 
@@ -37,7 +49,7 @@ class Annotation:
 
     def __init__(self, what: str, hint: Any) -> None:
         self._what = what
-        if "CustomType(" in repr(type_info(hint)):
+        if _has_custom_type(type_info(hint), set()):
             raise TypeError(
                 f"{what} has the type {hint}, which msgspec cannot encode: use built-in types, dataclasses or Structs"
             )

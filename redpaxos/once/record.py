@@ -201,7 +201,7 @@ class LockedRecord:
             raise OutcomeUnknownError(
                 f"the state of job {self.key!r} is unknown, because no answer can arrive here", request_id=""
             )
-        if self._store.is_closed:
+        if self._store.session.thread.is_closed:
             raise OutcomeUnknownError(
                 f"the state of job {self.key!r} is unknown, because the client was closed", request_id=""
             )

@@ -84,7 +84,7 @@ class Barrier(Described):
                 # Until the deadline, a caller that still has its place waits for the cluster to come back.
                 # A released place has the token 0.
                 is_still_waiting = place.token and deadline.left()
-                if not is_still_waiting or self._store.is_closed:
+                if not is_still_waiting or self._store.session.thread.is_closed:
                     raise
                 continue
             if has_passed is not None:

@@ -77,7 +77,7 @@ def test_a_handler_may_close_the_client_at_any_line_of_a_call(group: Group) -> N
         store = client.kv
         with suppress(TimeLimitError, RedpaxosError), Limit(line_number, client.close):
             store.put("a", b"", timeout=20.0)
-        closed_count += store.is_closed
+        closed_count += store.session.thread.is_closed
         client.close()
         with pytest.raises(NotDoneError):
             store.put("a", b"")

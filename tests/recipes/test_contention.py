@@ -15,13 +15,13 @@ from tests.helpers.cluster import eventually
 @pytest.fixture
 def commands(cluster, monkeypatch):
     """Return how many commands of each kind the store has executed, except plain puts."""
-    counts, carry_out = Counter(), vars(KeyValue)["_carry_out"]
+    counts, carry_out = Counter(), vars(KeyValue)["_execute_command"]
 
     def count(store, command):
         counts[type(command).__name__] += 1
         return carry_out(store, command)
 
-    monkeypatch.setattr(KeyValue, "_carry_out", count)
+    monkeypatch.setattr(KeyValue, "_execute_command", count)
     return counts
 
 

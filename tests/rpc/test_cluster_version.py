@@ -27,8 +27,8 @@ async def operate(engine):
 
 
 CALLS = {
-    "proposal": lambda engine: engine.carry_out(LOG, "r", Command("r", b"1"), TIMEOUT),
-    "decree": lambda engine: engine.carry_out(DECREE, "r", Command("r", b"1"), TIMEOUT),
+    "proposal": lambda engine: engine.execute(LOG, "r", Command("r", b"1"), TIMEOUT),
+    "decree": lambda engine: engine.execute(DECREE, "r", Command("r", b"1"), TIMEOUT),
     "append": lambda engine: engine.append(Append("r", (b"1",), parts=(Part("order", 1),)), TIMEOUT),
     "operation": operate,
     "query": lambda engine: engine.reads.ask(KEY_VALUE, b"", "linearizable", "", TIMEOUT),

@@ -23,10 +23,10 @@ def test_a_slow_leader_gets_one_copy_of_a_command_and_its_successor_is_found_as_
     rig = Rig()
     rig.names("n1", "n1")
     for _ in range(2):
-        rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
+        rig.start(rig.engine.execute(LOG, "r", Command("r", b"1"), 60.0))
         assert len(submits_during(rig, 16, "n1")) > 1
         rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", ()))
-    rig.start(rig.engine.carry_out(LOG, "s", Command("s", b"1"), 60.0))
+    rig.start(rig.engine.execute(LOG, "s", Command("s", b"1"), 60.0))
     assert submits_during(rig, 16, "n1") == ["n1"]
     assert submits_during(rig, 3, "n2") == ["n2"]
 
@@ -91,11 +91,11 @@ def test_an_answer_that_names_the_first_attempt_is_late_even_if_it_closely_follo
     rig = Rig()
     rig.names("n1", "n1")
     for _ in range(2):
-        rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
+        rig.start(rig.engine.execute(LOG, "r", Command("r", b"1"), 60.0))
         ((_, first),) = rig.sent()
         assert submits_during(rig, 3, "n1") == ["n1"]
         rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", (first.attempt,)))
-    rig.start(rig.engine.carry_out(LOG, "s", Command("s", b"1"), 60.0))
+    rig.start(rig.engine.execute(LOG, "s", Command("s", b"1"), 60.0))
     assert submits_during(rig, 5, "n1") == ["n1"]
 
 
@@ -114,10 +114,10 @@ def test_late_answers_cost_a_lost_command_none_of_its_attempts(late_tenths, time
     rig = Rig()
     rig.names("n1", "n1")
     for _ in range(3):
-        rig.start(rig.engine.carry_out(LOG, "r", Command("r", b"1"), 60.0))
+        rig.start(rig.engine.execute(LOG, "r", Command("r", b"1"), 60.0))
         submits_during(rig, late_tenths, "n1")
         rig.receive("n1", Outcome("r", OutcomeKind.DONE, (ENTRY,), "", "", ()))
-    rig.start(rig.engine.carry_out(LOG, "s", Command("s", b"1"), timeout))
+    rig.start(rig.engine.execute(LOG, "s", Command("s", b"1"), timeout))
     assert len(submits_during(rig, 100, "n1")) == attempt_count
 
 

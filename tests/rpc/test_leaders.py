@@ -28,7 +28,7 @@ def known():
 
 
 def ask(rig, group, timeout=10.0, request_id="r"):
-    return rig.start(rig.engine.carry_out(group, request_id, None, timeout))
+    return rig.start(rig.engine.execute(group, request_id, None, timeout))
 
 
 def finish(rig, group, request_id="r"):

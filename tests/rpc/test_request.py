@@ -27,7 +27,7 @@ class Call(Rig):
         self.begin()
 
     def begin(self):
-        self.task = self.start(self.engine.carry_out(self.group, "r", self.command, TIMEOUT))
+        self.task = self.start(self.engine.execute(self.group, "r", self.command, TIMEOUT))
 
     def asked(self, node, incarnation=None):
         """Check that one attempt was sent, to this node, and return its number."""
@@ -335,7 +335,7 @@ def test_an_unknown_outcome_is_remembered_after_any_number_of_others(monkeypatch
     call = Call()
 
     def error_of(name):
-        call.task = call.start(call.engine.carry_out(LOG, name, Command(name, b"1"), TIMEOUT))
+        call.task = call.start(call.engine.execute(LOG, name, Command(name, b"1"), TIMEOUT))
         return call.error()
 
     assert call.error() is OutcomeUnknownError
@@ -350,7 +350,7 @@ def test_an_unknown_outcome_is_remembered_after_any_number_of_others(monkeypatch
 def test_a_retry_is_not_reported_as_not_done_while_an_earlier_call_still_runs():
     call = Call()
     call.failure = TransportDownError("no way")
-    repetition = call.start(call.engine.carry_out(LOG, "r", BLUE, 1.0))
+    repetition = call.start(call.engine.execute(LOG, "r", BLUE, 1.0))
     call.wait(1.0)
     assert not call.task.done()
     assert type(repetition.outcomes[0][1]) is OutcomeUnknownError

@@ -116,7 +116,7 @@ def test_cancelled_reads_release_their_window_space():
 def test_large_proposals_and_pages_of_the_log_wait_for_window_space():
     rig = led()
     for number in range(40):
-        rig.start(rig.engine.carry_out(LOG, str(number), Command(str(number), LARGE), 60.0))
+        rig.start(rig.engine.execute(LOG, str(number), Command(str(number), LARGE), 60.0))
     assert 0 < 2 * len(LARGE) * len(sent(rig, Submit)) <= WINDOW_BYTES
     rig = led()
     for number in range(40):

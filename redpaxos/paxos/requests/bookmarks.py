@@ -48,7 +48,7 @@ class Bookmarks:
         self._context = context
         self._waiting = waiting
         # Set by the event loop. Returns whether its transport can publish a bookmark.
-        self.is_supported: Callable[[], bool] = bool
+        self.is_supported: Callable[[], bool] = lambda: False
         # The bookmark that the event loop must publish, or empty.
         self.due = b""
         # The last bookmark that this node has requested, until it arrives.

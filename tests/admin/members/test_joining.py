@@ -31,12 +31,17 @@ class Cluster:
             for name, votes in self.up.items()
         ]
 
-    def carry_out(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:
+    def decide(self, group: str, request_id: str, command: Command | None, timeout: float) -> Decision:
         if command is not None:
             self.decided.setdefault(group, command.value)
         if group not in self.decided:
             raise UndecidedError("nothing was proposed")
         return Decision(None, (1, "n1"), 0, 1, request_id, False, self.decided[group])
+
+
+@pytest.fixture(autouse=True)
+def _decisions(monkeypatch):
+    monkeypatch.setattr("redpaxos.admin.members.changes.decide_group", Cluster.decide)
 
 
 def joined(cluster: Cluster, name: str, lost: str = "") -> Membership:

@@ -169,7 +169,7 @@ def test_a_machine_that_never_raises_executes_commands_together():
 
 
 def test_an_exception_of_the_key_value_store_stops_the_node(monkeypatch):
-    monkeypatch.setattr(KeyValue, "_carry_out", lambda *_: 1 // 0)
+    monkeypatch.setattr(KeyValue, "_execute_command", lambda *_: 1 // 0)
     with pytest.raises(MachineError, match="ZeroDivisionError"):
         exception_of(upgraded(KeyValue()), encode(Put("k", b"v")))
 

@@ -80,7 +80,7 @@ def test_the_simulator_detects_that_a_mutant_breaks_an_invariant(invariant: str)
 def test_a_revision_that_is_assigned_twice_breaks_fencing() -> None:
     right = "self._revision = self._latest_revision"
     with mutated(
-        Mutant("a revision is given twice", "KeyValue._carry_out", right, f"{right} - 1", "tokens only grow", "")
+        Mutant("a revision is given twice", "KeyValue._execute_command", right, f"{right} - 1", "tokens only grow", "")
     ):
         assert broken("fencing")
 
