@@ -12,9 +12,9 @@ from collections.abc import Iterator
 from benchmarks.load.base import Window
 from benchmarks.measuring import Job, Sample, histogram
 from redpaxos.channels.names import Channels
-from redpaxos.paxos.consensus.first_ballots import first_ballot_owner
 from redpaxos.paxos.effects import PROPOSERS
 from redpaxos.paxos.groups import LOG, decree_group
+from redpaxos.paxos.members import first_ballot_owner
 from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
 from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit, WireMessage
 from redpaxos.paxos.values import Command

@@ -15,7 +15,7 @@ from redpaxos.cli.commands.quota import Size
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.once import ResultNotStoredError, once
-from redpaxos.paxos.context import STANDARD_MACHINES
+from redpaxos.paxos.machines.standard import STANDARD_MACHINES
 from redpaxos.paxos.settings import Settings
 from redpaxos.transport.open import open_transport
 from tests.admin.backup.backup_samples import FORMAT_1

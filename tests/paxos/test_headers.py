@@ -8,6 +8,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from redpaxos.paxos.ballot import ZERO
+from redpaxos.paxos.command_checks import rejection_reason
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.headers import HEADERS_BYTES, bare, headers_of, with_headers
@@ -15,7 +16,6 @@ from redpaxos.paxos.messages.local import Propose
 from redpaxos.paxos.messages.wire import OutcomeKind, SubmitAppend
 from redpaxos.paxos.published.announcements import chosen_text, chosen_texts
 from redpaxos.paxos.published.parsing import parse_plain, parse_request
-from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import ERASED, Append, Command, Entry, Trim
 from tests.paxos.requests.append_leader import Leader

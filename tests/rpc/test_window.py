@@ -7,8 +7,16 @@ import pytest
 from redpaxos.errors import NotDoneError
 from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.messages.reads import Answer, Read
-from redpaxos.paxos.messages.wire import Call, LogPage, ReadLog, Result, ResultKind, Results, Submit
-from redpaxos.paxos.replica.sessions import TOO_MANY_KEPT_RESULTS
+from redpaxos.paxos.messages.wire import (
+    TOO_MANY_KEPT_RESULTS,
+    Call,
+    LogPage,
+    ReadLog,
+    Result,
+    ResultKind,
+    Results,
+    Submit,
+)
 from redpaxos.paxos.requests.read_responses import fitted
 from redpaxos.paxos.settings import CALL_SETTINGS
 from redpaxos.paxos.values import Command

@@ -5,7 +5,7 @@ from msgspec import json
 from msgspec.structs import replace
 
 from redpaxos.paxos.effects import NOTHING
-from redpaxos.paxos.membership.ephemeral import is_ephemeral
+from redpaxos.paxos.ephemeral import is_ephemeral
 from redpaxos.paxos.requests.commands import CommandHandler
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.clients import client

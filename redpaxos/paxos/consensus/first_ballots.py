@@ -20,19 +20,13 @@ batches, and CPU use would be 1.7 times as high. While the owner is down or part
 once and then uses the leader. With a shorter wait, two nodes could preempt each other's decrees.
 """
 
-from collections.abc import Collection
-
 from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.groups import is_decree
+from redpaxos.paxos.members import first_ballot_owner
 
 FIRST_ROUND = 0
 """Lower than the round of every campaign."""
-
-
-def first_ballot_owner(members: Collection[str]) -> str:
-    """Return the member that owns all first ballots, or "" if there are no members. Nodes and clients agree on it."""
-    return min(members, default="")
 
 
 class FirstBallots:

@@ -19,7 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.messages.wire import Result, ResultKind
+from redpaxos.paxos.messages.wire import TOO_MANY_KEPT_RESULTS, Result, ResultKind
 from redpaxos.paxos.values import OpenSession, Operations
 
 KEPT_RESULT_BYTES = 16 * 1024 * 1024
@@ -30,7 +30,6 @@ SESSION_COUNT = 100_000
 RESULT_BYTES = 128
 """The overhead of a result, excluding its body."""
 # This text is part of the digest of all results, so it must never change.
-TOO_MANY_KEPT_RESULTS = b"there are too many results that were not settled, of its session or of others"
 
 
 class Session(Struct, array_like=True):

@@ -1,7 +1,6 @@
 """Handlers for client requests, with one file for each kind of request.
 
 commands           appends values to the log
-command_checks     validates a command, and compares it with entries
 size_limit         keeps the refusal of a large published value final, while the limits differ
 verdicts           decides what the evidence proves about a command
 command_responses  builds the outcomes and announcements of commands

@@ -17,10 +17,10 @@ A proposal that can conflict is never doubtful. Its copy is dropped, because it 
 
 from collections.abc import Callable
 
+from redpaxos.paxos.command_checks import is_plain
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.messages.leadership import Leftovers
 from redpaxos.paxos.requests.bookmarks import Bookmarks
-from redpaxos.paxos.requests.command_checks import is_plain
 from redpaxos.paxos.requests.early_decisions import values_checksum
 from redpaxos.paxos.requests.waiting_commands import WaitingCommand, WaitingCommands
 from redpaxos.paxos.values import LogCommand

@@ -16,9 +16,9 @@ from zlib import crc32
 
 from msgspec import Struct, msgpack
 
+from redpaxos.paxos.command_checks import is_plain, value_bytes_of
 from redpaxos.paxos.context import NodeContext
 from redpaxos.paxos.messages.leadership import Leftovers, TakeOver
-from redpaxos.paxos.requests.command_checks import is_plain, value_bytes_of
 from redpaxos.paxos.requests.size_limit import published_limit
 from redpaxos.paxos.requests.waiting_commands import Duplicate, WaitingCommands, request_bytes
 from redpaxos.paxos.values import LogCommand

@@ -12,8 +12,8 @@ finally until it has read its messages, which include those of any successor.
 
 from collections.abc import Callable
 
+from redpaxos.paxos.command_checks import too_large
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.requests.command_checks import too_large
 from redpaxos.paxos.requests.verdicts import TooLarge
 from redpaxos.paxos.values import LogCommand
 

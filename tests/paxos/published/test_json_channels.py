@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from redpaxos.paxos.ballot import Ballot
+from redpaxos.paxos.command_checks import rejection_reason
 from redpaxos.paxos.effects import Announcement
 from redpaxos.paxos.errors import MalformedError
 from redpaxos.paxos.groups import LOG, decree_group
@@ -18,7 +19,6 @@ from redpaxos.paxos.published.announcements import chosen, malformed, overload, 
 from redpaxos.paxos.published.channels import CHOSEN, REJECTED
 from redpaxos.paxos.published.json_text import check_json, is_same_json, outside_strings
 from redpaxos.paxos.published.parsing import check_decree, check_id, check_machine, check_size, parse_proposal
-from redpaxos.paxos.requests.command_checks import rejection_reason
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, Command, Entry
 from tests.helpers.node_context import BLUE

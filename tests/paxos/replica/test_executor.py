@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator
 import pytest
 
 from redpaxos.paxos.errors import MachineError, NoMajorityDigestError, RestoreFailedError, StateDiffersError
-from redpaxos.paxos.messages.wire import Result, ResultKind
+from redpaxos.paxos.messages.wire import TOO_MANY_KEPT_RESULTS, Result, ResultKind
 from redpaxos.paxos.replica.executor import Executor, verify_snapshot
-from redpaxos.paxos.replica.sessions import KEPT_RESULT_BYTES, KEPT_RESULT_COUNT, TOO_MANY_KEPT_RESULTS
+from redpaxos.paxos.replica.sessions import KEPT_RESULT_BYTES, KEPT_RESULT_COUNT
 from redpaxos.paxos.values import (
     Action,
     Batch,

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from redpaxos.classes.missing import missing_class, require_loaded
 from redpaxos.classes.wrapping import wrapping_classes
 from redpaxos.paxos.assembly import restored_replica
-from redpaxos.paxos.context import STANDARD_MACHINES
 from redpaxos.paxos.errors import ConfigurationError, NoMajorityDigestError
 from redpaxos.paxos.groups import LOG
+from redpaxos.paxos.machines.standard import STANDARD_MACHINES
 from redpaxos.paxos.slots.batch import encode_batch
 from redpaxos.paxos.storage.formats import RELEASE
 from redpaxos.paxos.storage.records import Learned

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.paxos.command_checks import outline_of
 from redpaxos.paxos.messages.leadership import Resigned, TakeOver
 from redpaxos.paxos.messages.local import Following
-from redpaxos.paxos.requests.command_checks import outline_of
 from redpaxos.paxos.requests.early_decisions import values_checksum
 from redpaxos.paxos.values import Append, Command, Part, Trim
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT

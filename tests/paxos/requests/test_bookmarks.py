@@ -3,12 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.paxos.command_checks import outline_of
 from redpaxos.paxos.election.transferee import Transferee
 from redpaxos.paxos.messages.leadership import Resigned, TakeOver
 from redpaxos.paxos.messages.local import Following, JsonCommands
 from redpaxos.paxos.messages.wire import Heartbeat
 from redpaxos.paxos.requests import bookmarks
-from redpaxos.paxos.requests.command_checks import outline_of
 from redpaxos.paxos.settings import Settings
 from redpaxos.paxos.values import Append, Command, Trim
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, context

@@ -3,9 +3,9 @@
 import pytest
 from msgspec.structs import replace
 
+from redpaxos.paxos.command_checks import outline_of
 from redpaxos.paxos.messages.local import Deposed, Withdrawn
 from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.requests.command_checks import outline_of
 from redpaxos.paxos.slots.placeholders import DROPPED, trimmed_value
 from redpaxos.paxos.values import ERASED, Append, Command, Part, Trim
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED

@@ -11,8 +11,8 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.node import ROLES
+from redpaxos.paxos.ephemeral import SUFFIX_BYTES, SUFFIX_START
 from redpaxos.paxos.headers import bare, with_headers
-from redpaxos.paxos.membership.ephemeral import SUFFIX_BYTES, SUFFIX_START
 from redpaxos.paxos.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import RETIRED
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, NodePlan, PartPlan, Plan, Request

@@ -16,7 +16,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.consensus.first_ballots import first_ballot_owner
+from redpaxos.paxos.members import first_ballot_owner
 from redpaxos.paxos.quorum import majority
 from redpaxos.simulation.scenarios.fault_kinds import BEFORE, ERROR, FLIPPED
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
