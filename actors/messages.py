@@ -14,13 +14,13 @@ from typing import TYPE_CHECKING, Any, NamedTuple, Self
 
 from msgspec import Struct
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.groups import decree_name
-from redpaxos.paxos.headers import bare
-from redpaxos.paxos.messages import wire
-from redpaxos.paxos.slots.batch import commands_in, decode_batch
-from redpaxos.paxos.values import unpacked_size
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.errors import InvariantViolation
+from redpaxos.protocol.groups import decree_name
+from redpaxos.protocol.headers import bare
+from redpaxos.protocol.messages import wire
+from redpaxos.protocol.slots.batch import commands_in, decode_batch
+from redpaxos.protocol.values import unpacked_size
 
 _WithValue = wire.Accept | wire.Decided
 WirePaxos = wire.Accepted | _WithValue | wire.Prepare | wire.Promise | wire.Nack

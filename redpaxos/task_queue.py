@@ -23,8 +23,8 @@ from redpaxos.consumers.puller import Puller
 from redpaxos.consumers.worker import Worker
 from redpaxos.decisions import Decision, to_datetime
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.paxos.headers import bare
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard
+from redpaxos.machines.kv.consumers import SHARD_COUNT, Record, Shard
+from redpaxos.protocol.headers import bare
 from redpaxos.rpc.arguments import to_json
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, TIMEOUT_SECONDS, Reply
 from redpaxos.rpc.log_reader import LogReader

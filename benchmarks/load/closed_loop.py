@@ -12,12 +12,12 @@ from collections.abc import Iterator
 from benchmarks.load.base import Window
 from benchmarks.measuring import Job, Sample, histogram
 from redpaxos.channels.names import Channels
-from redpaxos.paxos.effects import PROPOSERS
-from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.members import first_ballot_owner
-from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
-from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit, WireMessage
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.effects import PROPOSERS
+from redpaxos.protocol.groups import LOG, decree_group
+from redpaxos.protocol.members import first_ballot_owner
+from redpaxos.protocol.messages.codec import Codec, Envelope, GroupMessage
+from redpaxos.protocol.messages.wire import FindLeader, LeaderInfo, Outcome, OutcomeKind, Submit, WireMessage
+from redpaxos.protocol.values import Command
 
 Frame = tuple[str, bytes]
 """A channel, and the payload to publish on it."""

@@ -12,11 +12,11 @@ from benchmarks.load.base import Window
 from benchmarks.load.closed_loop import LOCATE_SECONDS, OVERDUE_SECONDS, Frame, Participant
 from benchmarks.load.stencil import MARKS, packed, stencil
 from benchmarks.measuring import Job, Sample, histogram
-from redpaxos.paxos.effects import PROPOSERS
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
-from redpaxos.paxos.messages.wire import Call, CallDeclined, FindLeader, LeaderInfo, ResultKind, Results, WireMessage
-from redpaxos.paxos.values import OpenSession, Operations
+from redpaxos.protocol.effects import PROPOSERS
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.keys import KEY_VALUE, Put, encode
+from redpaxos.protocol.messages.wire import Call, CallDeclined, FindLeader, LeaderInfo, ResultKind, Results, WireMessage
+from redpaxos.protocol.values import OpenSession, Operations
 
 _EXPIRY_MILLISECONDS = 60_000
 _KEY_COUNT = 100_000

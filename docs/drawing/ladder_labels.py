@@ -3,10 +3,10 @@
 import msgspec
 
 from redpaxos.cli.slot_printer import describe_operation
-from redpaxos.paxos.machines.kv import messages as kv
-from redpaxos.paxos.messages.leadership import AskReady, Ready, Resigned, TakeOver
-from redpaxos.paxos.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read
-from redpaxos.paxos.messages.wire import (
+from redpaxos.protocol.messages import keys as kv
+from redpaxos.protocol.messages.leadership import AskReady, Ready, Resigned, TakeOver
+from redpaxos.protocol.messages.reads import Answer, ConfirmLeader, LeaderConfirmed, Read
+from redpaxos.protocol.messages.wire import (
     Accept,
     Accepted,
     AskChosen,

@@ -1,7 +1,7 @@
 """Runs the scenarios of the sequence diagrams in tests/diagrams.md.
 
 They use real roles, and a network that drops or delays selected messages. Every actor is a role group from
-paxos/assembly.py with its own store. Messages arrive in the order in which they were sent. An actor receives its own
+replica/assembly.py with its own store. Messages arrive in the order in which they were sent. An actor receives its own
 messages immediately. The scenarios are in docs/drawing/ladders.py.
 """
 
@@ -13,16 +13,16 @@ from functools import partial
 from msgspec import Struct
 
 from docs.drawing.ladder_labels import label
-from redpaxos.paxos.assembly import assemble_acceptor, assemble_proposer
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS, Effects
-from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.admission import Admission
 from redpaxos.paxos.membership.state_transfer import StateTransfer
-from redpaxos.paxos.messages.local import Begin, Expired, Message
-from redpaxos.paxos.messages.wire import WireMessage
 from redpaxos.paxos.role_group import RoleGroup
-from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.protocol.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS, Effects
+from redpaxos.protocol.members import first_members
+from redpaxos.protocol.messages.local import Begin, Expired, Message
+from redpaxos.protocol.messages.wire import WireMessage
+from redpaxos.protocol.store.reader import StoreReader
+from redpaxos.replica.assembly import assemble_acceptor, assemble_proposer
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Remark, Row, draw
 from tests.simulation.scripted.role_driver import FirstOwner, RoleDriver
 

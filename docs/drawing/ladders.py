@@ -9,18 +9,18 @@ from collections.abc import Callable
 from pathlib import Path
 
 from docs.drawing.ladder_scene import ACCEPTOR_NAMES, Scene
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.catch_up import CATCH_UP
-from redpaxos.paxos.effects import EVERYONE, PROPOSERS
 from redpaxos.paxos.election.candidate import ELECTION
 from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT
-from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.machines.kv import messages as kv
 from redpaxos.paxos.membership.state_transfer import NEXT_STATE
-from redpaxos.paxos.messages.leadership import Resigned, TakeOver
-from redpaxos.paxos.messages.local import HEARTBEAT
-from redpaxos.paxos.messages.reads import Read
-from redpaxos.paxos.messages.wire import (
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import EVERYONE, PROPOSERS
+from redpaxos.protocol.groups import LOG, decree_group
+from redpaxos.protocol.messages import keys as kv
+from redpaxos.protocol.messages.leadership import Resigned, TakeOver
+from redpaxos.protocol.messages.local import HEARTBEAT
+from redpaxos.protocol.messages.reads import Read
+from redpaxos.protocol.messages.wire import (
     Accept,
     Accepted,
     Call,
@@ -37,9 +37,9 @@ from redpaxos.paxos.messages.wire import (
     Submit,
     TransferLeadership,
 )
-from redpaxos.paxos.requests.commands import SWEEP
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.values import Command, OpenSession, Operations
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.values import Command, OpenSession, Operations
+from redpaxos.replica.requests.commands import SWEEP
 
 ROOT = Path(__file__).resolve().parents[2]
 PAGES = [ROOT / name for name in ("tests/diagrams.md", "docs/internals/protocol.md", "docs/paxos.md")]

@@ -1,6 +1,6 @@
 ---------------------------- MODULE FreshReads ----------------------------
 (***************************************************************************)
-(* Linearizable reads of paxos/requests/queries.py on top of RedPaxos. A   *)
+(* Linearizable reads of replica/requests/queries.py on top of RedPaxos. A   *)
 (* leader that has learned all that former leaders may have answered asks  *)
 (* the acceptors whether they have promised a higher ballot. Once enough   *)
 (* say no, any replica may answer the read when it has executed every slot *)

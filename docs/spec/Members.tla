@@ -1,6 +1,6 @@
 ------------------------------- MODULE Members -------------------------------
 (***************************************************************************)
-(* How members change, for one slot of one group: paxos/members.py,     *)
+(* How members change, for one slot of one group: protocol/members.py,     *)
 (* paxos/membership/ and docs/internals/protocol.md.                       *)
 (*                                                                         *)
 (* An acceptor here is one disk, and a membership is a set of them. The    *)

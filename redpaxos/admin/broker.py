@@ -7,9 +7,9 @@ from contextlib import closing, suppress
 
 from redpaxos.admin.findings import Finding, judge_round_trip
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
-from redpaxos.paxos.effects import BROADCAST_TARGETS
-from redpaxos.paxos.ephemeral import sample_name
-from redpaxos.paxos.published.channels import PROPOSE, reply_channel
+from redpaxos.protocol.effects import BROADCAST_TARGETS
+from redpaxos.protocol.ephemeral import sample_name
+from redpaxos.protocol.published.channels import PROPOSE, reply_channel
 from redpaxos.transport.base import TransportError
 from redpaxos.transport.channel_names import ECHO_PREFIX
 from redpaxos.transport.pieces import LARGE_FRAME_BYTES

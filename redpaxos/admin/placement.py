@@ -1,11 +1,11 @@
-"""Tell from the nodes' reports which of them share a disk, by the rules of paxos/disks.py."""
+"""Tell from the nodes' reports which of them share a disk, by the rules of protocol/disks.py."""
 
 from collections.abc import Collection, Iterable
 
 from redpaxos.admin.health import Health
 from redpaxos.admin.report import Report
-from redpaxos.paxos.disks import Disk, count_copies, count_separate, may_overlap, only_disk
-from redpaxos.paxos.quorum import majority
+from redpaxos.protocol.disks import Disk, count_copies, count_separate, may_overlap, only_disk
+from redpaxos.protocol.quorum import majority
 
 
 class Placement:

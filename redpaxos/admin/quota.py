@@ -4,7 +4,7 @@ from collections.abc import Iterable
 from typing import NamedTuple
 
 from redpaxos.admin.report import Report
-from redpaxos.paxos.machines.kv.items import KEY_OVERHEAD_BYTES
+from redpaxos.machines.kv.items import KEY_OVERHEAD_BYTES
 
 UNITS = {"TiB": 1024**4, "GiB": 1024**3, "MiB": 1024**2, "KiB": 1024}
 """The units in which sizes are shown, the largest first."""

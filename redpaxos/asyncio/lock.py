@@ -20,7 +20,7 @@ from redpaxos.errors import RejectedError
 from redpaxos.locks.callers import Block, Caller, Callers, begin_flow, current_flows, ends_block
 from redpaxos.locks.holding import log
 from redpaxos.locks.lookalike import LikeFunction
-from redpaxos.paxos.machines.kv.messages import Condition
+from redpaxos.protocol.messages.keys import Condition
 
 _callbacks: set[asyncio.Future[None]] = set()
 """Strong references to the callbacks that are running as tasks, because event loops keep only weak ones."""

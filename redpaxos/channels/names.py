@@ -16,8 +16,8 @@ channels on one shard of a Redis Cluster. The number in the tag is always 0.
 import re
 import reprlib
 
-from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, CLIENT_PREFIX
-from redpaxos.paxos.errors import ConfigurationError, MalformedError
+from redpaxos.protocol.effects import ACCEPTORS, BROADCAST_TARGETS, CLIENT_PREFIX
+from redpaxos.protocol.errors import ConfigurationError, MalformedError
 
 __all__ = ["CLIENT_PREFIX", "LEARNER_SUFFIX", "OTHER_ACCEPTORS", "Channels", "check_name"]
 

@@ -7,9 +7,9 @@ import logging
 import re
 from typing import assert_never
 
-from redpaxos.paxos.groups import LOG, decree_name
-from redpaxos.paxos.messages.wire import Call, CallDeclined, Outcome, OutcomeKind, ResultKind, Results
-from redpaxos.paxos.values import Operations
+from redpaxos.protocol.groups import LOG, decree_name
+from redpaxos.protocol.messages.wire import Call, CallDeclined, Outcome, OutcomeKind, ResultKind, Results
+from redpaxos.protocol.values import Operations
 from redpaxos.support.text import printable, shortened
 
 logger = logging.getLogger("redpaxos.requests")

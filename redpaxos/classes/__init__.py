@@ -1,6 +1,6 @@
 """Replicated classes: a user's plain Python class as a state machine.
 
-The core knows them only through paxos/machines/class_port.py. Like paxos/, this package does no I/O.
+The core knows them only through machines/class_port.py. Like paxos/, this package does no I/O.
 
 wrapping        turns a user's class into a state machine for the core
 raised          reconstructs a method's exception for the caller

@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.msgpack import encode
 
-from redpaxos.paxos.machines.raised import Raised
+from redpaxos.machines.raised import Raised
 
 CHANGE_BYTES = 7 * 1024 * 1024
 """The maximum size of a change, including its result. It fits in a frame with its call and a page of other slots."""

@@ -12,7 +12,7 @@ from typing import Annotated, Any, ClassVar, Final, get_args, get_origin, get_ty
 
 from redpaxos.classes.records import hook_of
 from redpaxos.classes.values import describe, is_mutable, is_named_tuple, is_record
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 
 # `Annotated[str, "stored"]` needs no import from this package.
 _STORED = "stored"

@@ -15,7 +15,7 @@ from msgspec.msgpack import encode
 
 from redpaxos.classes.declarations import class_hints
 from redpaxos.classes.passing import Passed
-from redpaxos.paxos.machines.raised import Raised
+from redpaxos.machines.raised import Raised
 
 VALUE_BYTES = 16 * 1024
 """Larger attributes are omitted."""

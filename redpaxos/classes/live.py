@@ -51,7 +51,7 @@ from redpaxos.classes.values import (
     parts_of,
     transient_attributes,
 )
-from redpaxos.paxos.machines.raised import Raised
+from redpaxos.machines.raised import Raised
 
 _HEAD = b""
 _ABSENT = object()

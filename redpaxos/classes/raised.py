@@ -13,7 +13,7 @@ from typing import Any
 
 from redpaxos.classes.exceptions import ARGUMENTS, Details, attribute_of
 from redpaxos.errors import RedpaxosError
-from redpaxos.paxos.machines.raised import Raised
+from redpaxos.machines.raised import Raised
 
 # These would silently end the caller's loop or generator, or misreport the outcome of the call.
 _NEVER_MATCHED = (RedpaxosError, StopIteration, StopAsyncIteration)

@@ -35,11 +35,11 @@ from redpaxos.classes.changes import (
 from redpaxos.classes.replicated import NoResult, ReplicatedClass
 from redpaxos.classes.runner import Blueprint, FieldError, Runner, RunnerJob
 from redpaxos.classes.zones import KEEP_UTC
-from redpaxos.paxos.machines.checksums import verified_sizes
-from redpaxos.paxos.machines.class_port import ClassMachine
-from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.releases import CHANGES_RELEASE
-from redpaxos.paxos.storage.snapshot import split_into_parts
+from redpaxos.machines.checksums import verified_sizes
+from redpaxos.machines.class_port import ClassMachine
+from redpaxos.machines.raised import Raised
+from redpaxos.protocol.releases import CHANGES_RELEASE
+from redpaxos.protocol.store.snapshot import split_into_parts
 
 # A snapshot of tables starts with this byte, which never starts the MessagePack of an old state.
 OF_TABLES = b"\xc1"
@@ -206,7 +206,7 @@ class StoredClass(ClassMachine):
         return RunnerJob(self._version, self._copy_of_tables(), [], reads, calls)
 
     def verify(self) -> Iterator[int]:
-        """Return an iterator that verifies the current tables (paxos/machines/checksums.py)."""
+        """Return an iterator that verifies the current tables (machines/checksums.py)."""
         return self._verify(self._copy_of_tables())
 
     def _verify(self, tables: Tables) -> Iterator[int]:

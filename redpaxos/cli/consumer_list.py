@@ -11,7 +11,7 @@ from redpaxos.cli.output import print_json, print_line, time_text
 from redpaxos.client import Client
 from redpaxos.consumers import Consumer, ConsumerStatus, ParkedStream, WaitingStream, advice
 from redpaxos.consumers.status import error_type, kind_of, problems_of
-from redpaxos.paxos.machines.kv.consumers import Kind
+from redpaxos.machines.kv.consumers import Kind
 from redpaxos.support.queue_names import queue_stream
 
 # The text lists at most this many parked streams of a consumer, and as many waiting ones. Only their entries are read.

@@ -14,9 +14,9 @@ from redpaxos.consumers.calling import Handler
 from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.failures import CommandError
 from redpaxos.consumers.handlers import UnusableHandlerError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.published.announcements import chosen_text
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.published.announcements import chosen_text
+from redpaxos.protocol.values import Entry
 
 _LONGEST_WAIT_SECONDS = 2_000_000  # poll() accepts no more.
 

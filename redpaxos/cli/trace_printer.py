@@ -16,9 +16,9 @@ from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_json, print_line
 from redpaxos.cli.slot_printer import describe_operation
 from redpaxos.config.options import secret_in
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.effects import BROADCAST_TARGETS, EVERYONE
-from redpaxos.paxos.groups import decree_group
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import BROADCAST_TARGETS, EVERYONE
+from redpaxos.protocol.groups import decree_group
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import HEARTBEATS, ProtocolEvent, draw_events
 from redpaxos.tracing.listener import Listener

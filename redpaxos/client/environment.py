@@ -14,9 +14,9 @@ from redpaxos.channels.names import check_name
 from redpaxos.client import Client
 from redpaxos.config.options import secret_in, servers_in, timeout_in
 from redpaxos.errors import AddressError, NotDoneError
-from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.messages.codec import Secret
-from redpaxos.paxos.storage.cluster_id import checked_cluster_id
+from redpaxos.protocol.errors import ConfigurationError
+from redpaxos.protocol.messages.codec import Secret
+from redpaxos.protocol.store.cluster_id import checked_cluster_id
 from redpaxos.rpc.futures import TIMEOUT_SECONDS, checked_seconds
 from redpaxos.transport.base import Transport, TransportError, TransportUrlError
 from redpaxos.transport.custom import OwnTransport, open_own

@@ -3,7 +3,7 @@
 from uuid import UUID
 
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.messages.log import IdStatus
+from redpaxos.protocol.messages.log import IdStatus
 from redpaxos.rpc.arguments import checked_id
 from redpaxos.rpc.thread import ClientThread
 from redpaxos.support.comparison import PartlyCompared

@@ -4,9 +4,9 @@ A store of up to 4 MiB, as an acceptor's usually is after the cleaning, is rebui
 large write. So is any store of a cluster that tolerates no failure.
 """
 
-from redpaxos.paxos.disks import count_copies, only_disk
-from redpaxos.paxos.messages.wipes import store_of
-from redpaxos.paxos.quorum import Quorum, majority
+from redpaxos.protocol.disks import count_copies, only_disk
+from redpaxos.protocol.messages.wipes import store_of
+from redpaxos.protocol.quorum import Quorum, majority
 from redpaxos.rpc.wipe_polls import Replies, Store
 
 # Rebuilding a store up to this size takes about as long as writing a few large votes, and so counts as no pause.
@@ -34,7 +34,7 @@ def why_no_quorum(replies: Replies) -> str:
 
 
 def why_too_few_copies(replies: Replies) -> str:
-    """Return why the acceptors would never delete their votes (paxos/replica/copies.py), or an empty string."""
+    """Return why the acceptors would never delete their votes (replica/execution/copies.py), or an empty string."""
     quorum = _quorum(replies)
     needs_disks = any(store.name == "acceptor" and not reply.is_in_memory for store, reply in replies.items())
     logs = {store.node: reply for store, reply in replies.items() if store.name == "log"}

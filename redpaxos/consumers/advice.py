@@ -2,7 +2,7 @@
 
 import shlex
 
-from redpaxos.paxos.machines.kv.consumers import Kind
+from redpaxos.machines.kv.consumers import Kind
 
 
 def command(verb: str, name: str, *arguments: str, options: tuple[str, ...] = ()) -> str:

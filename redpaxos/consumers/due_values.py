@@ -4,8 +4,8 @@ from time import monotonic
 
 from redpaxos.consumers.failures import log
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.delays import QUEUE, due_and_id
-from redpaxos.paxos.releases import DELAY_MANY_RELEASE
+from redpaxos.machines.kv.delays import QUEUE, due_and_id
+from redpaxos.protocol.releases import DELAY_MANY_RELEASE
 from redpaxos.rpc.delays import check
 
 _POLL_SECONDS = 0.01

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from redpaxos.consumers.keys import BATCH_COUNT, ConsumerKeys, StreamKey
 from redpaxos.errors import NotDoneError
 from redpaxos.locks.holding import Holding
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Straggler, Tally
+from redpaxos.machines.kv.consumers import SHARD_COUNT, Record, Straggler, Tally
 from redpaxos.rpc.futures import TimeBudget
 from redpaxos.rpc.refusals import TooLargeError
 

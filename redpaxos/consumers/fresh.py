@@ -5,8 +5,8 @@ from collections import deque
 from collections.abc import Mapping, Sequence
 
 from redpaxos.consumers.job import Options
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, WHOLE_LOG, Kind, shard_of
-from redpaxos.paxos.values import ERASED, Entry
+from redpaxos.machines.kv.consumers import SHARD_COUNT, WHOLE_LOG, Kind, shard_of
+from redpaxos.protocol.values import ERASED, Entry
 
 _PAGE_COUNT = 2  # One page is handled while the next is read.
 # A batch is filled from at most this many pages, because large entries take memory, and sparse ones take time.

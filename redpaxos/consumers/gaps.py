@@ -4,7 +4,7 @@ from collections.abc import Sequence
 from typing import NamedTuple
 
 from redpaxos.consumers.backlog import Backlog
-from redpaxos.paxos.machines.kv.consumers import Kind
+from redpaxos.machines.kv.consumers import Kind
 
 _NEAR_COUNT = 500  # Streams share a page if their entries are within this many revisions.
 

@@ -11,8 +11,8 @@ from redpaxos.consumers.keys import BATCH_COUNT, StreamKey
 from redpaxos.consumers.redaction import gone_among, redacted
 from redpaxos.consumers.shares import unsaved_in
 from redpaxos.locks.holding import Holding
-from redpaxos.paxos.machines.kv.consumers import Record, Straggler, Summary, Tally
-from redpaxos.paxos.machines.kv.stored_consumers import StoredConsumer
+from redpaxos.machines.kv.consumers import Record, Straggler, Summary, Tally
+from redpaxos.machines.kv.stored_consumers import StoredConsumer
 from redpaxos.rpc.refusals import OverQuotaError, TooLargeError
 
 Changes = dict[str, Straggler | None]

@@ -10,7 +10,7 @@ from redpaxos.consumers.job import Job
 from redpaxos.consumers.redaction import gone_among, redacted
 from redpaxos.consumers.reservations import Outcome
 from redpaxos.locks.holding import Holding
-from redpaxos.paxos.machines.kv.consumers import Record, Straggler
+from redpaxos.machines.kv.consumers import Record, Straggler
 
 
 def store_outcomes(

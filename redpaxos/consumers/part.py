@@ -6,8 +6,8 @@ from redpaxos.consumers import shares
 from redpaxos.consumers.backlog import Call
 from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.load import Load
-from redpaxos.paxos.machines.kv.consumers import Kind, Marks, Record
-from redpaxos.paxos.machines.kv.stored_consumers import StoredConsumer
+from redpaxos.machines.kv.consumers import Kind, Marks, Record
+from redpaxos.machines.kv.stored_consumers import StoredConsumer
 
 
 class Part:

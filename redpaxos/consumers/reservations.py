@@ -14,8 +14,8 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from redpaxos.consumers.backlog import Call
-from redpaxos.paxos.machines.kv.consumers import Failure, Marks, Straggler
-from redpaxos.paxos.values import Entry
+from redpaxos.machines.kv.consumers import Failure, Marks, Straggler
+from redpaxos.protocol.values import Entry
 
 
 class Holds:

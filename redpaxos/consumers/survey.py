@@ -14,9 +14,9 @@ from typing import NamedTuple
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.consumers.status import ConsumerStatus, WaitingStream, status_from, stored_consumers, waiting_of
 from redpaxos.kv import KeyValueStore
-from redpaxos.paxos.machines.kv.consumers import Straggler, Summary
-from redpaxos.paxos.machines.kv.stored_consumers import StoredConsumer
-from redpaxos.paxos.messages.log import Selection
+from redpaxos.machines.kv.consumers import Straggler, Summary
+from redpaxos.machines.kv.stored_consumers import StoredConsumer
+from redpaxos.protocol.messages.log import Selection
 from redpaxos.rpc.log_reader import LogReader
 from redpaxos.support.queue_names import queue_stream
 

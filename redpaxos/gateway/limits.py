@@ -1,6 +1,6 @@
 """The gateway's limits. The manual documents all of them."""
 
-from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS, OPERATION_COUNT
+from redpaxos.protocol.messages.keys import LONGEST_TTL_SECONDS, OPERATION_COUNT
 
 _KIB = 1024
 _MIB = 1024 * 1024

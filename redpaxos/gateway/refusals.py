@@ -1,7 +1,7 @@
 """Convert an exception to an error reply. The error's first word gives the outcome of the command."""
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
-from redpaxos.paxos.messages.reads import RESTORING
+from redpaxos.protocol.messages.reads import RESTORING
 from redpaxos.rpc.refusals import OverQuotaError
 
 _SHOWN_BYTES = 100

@@ -26,7 +26,7 @@ from redpaxos.errors import NotDoneError
 from redpaxos.gateway.commands import checked_name
 from redpaxos.gateway.passwords import DECOY, is_hash, verify_password
 from redpaxos.gateway.refusals import RefusalError, shown
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 
 DEFAULT_USER = b"default"
 """The user for an AUTH without a username."""

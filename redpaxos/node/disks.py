@@ -1,4 +1,4 @@
-"""Find the disk that holds a directory, for the count of copies (redpaxos/paxos/disks.py).
+"""Find the disk that holds a directory, for the count of copies (redpaxos/protocol/disks.py).
 
 Only Linux shows the devices, so elsewhere a machine counts as one disk. A virtual machine's disks are taken as its
 kernel shows them, even if its hypervisor keeps them on one.
@@ -9,7 +9,7 @@ import platform
 from pathlib import Path
 
 from redpaxos.node.mounts import file_system_of
-from redpaxos.paxos.disks import Disk
+from redpaxos.protocol.disks import Disk
 
 BLOCK_DEVICES = Path("/sys/dev/block")
 

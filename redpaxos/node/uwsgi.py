@@ -9,7 +9,7 @@ import os
 import sys
 from typing import Any
 
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 
 
 def check_uwsgi() -> None:

@@ -30,7 +30,7 @@ from redpaxos.once.exact import UnstorableError
 from redpaxos.once.keys import Key
 from redpaxos.once.record import JobRecord, LockedRecord, now_ms
 from redpaxos.once.results import WHY_AT_QUOTA, ResultCodec
-from redpaxos.paxos.machines.kv.messages import LONGEST_TTL_SECONDS
+from redpaxos.protocol.messages.keys import LONGEST_TTL_SECONDS
 from redpaxos.rpc.futures import checked_seconds
 from redpaxos.rpc.refusals import OverQuotaError
 

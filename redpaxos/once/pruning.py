@@ -13,10 +13,10 @@ from typing import Literal
 from redpaxos.client.shared import Cluster, checked_cluster
 from redpaxos.errors import RejectedError
 from redpaxos.kv import Branch, Condition, Delete, Item, KeyValueStore, Subject, Transaction
+from redpaxos.machines.kv.items import counted_bytes
 from redpaxos.once.decorator import client_for_jobs
 from redpaxos.once.record import RECORD_PREFIX, decode_record, now_ms
-from redpaxos.paxos.machines.kv.items import counted_bytes
-from redpaxos.paxos.machines.kv.messages import OPERATION_COUNT
+from redpaxos.protocol.messages.keys import OPERATION_COUNT
 from redpaxos.rpc.arguments import check_type
 from redpaxos.rpc.futures import CLIENT_TIMEOUT, checked_seconds
 from redpaxos.rpc.kv_messages import checked_key, expect

@@ -14,7 +14,7 @@ from typing import Unpack
 from redpaxos.kv import Item, KeyValueStore
 from redpaxos.locks import Claim, Lock, LockOptions
 from redpaxos.locks.claims import Line
-from redpaxos.paxos.prefixes import common_prefix
+from redpaxos.protocol.prefixes import common_prefix
 from redpaxos.recipes.keys import checked_count
 from redpaxos.rpc.futures import CLIENT_TIMEOUT
 

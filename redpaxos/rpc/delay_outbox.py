@@ -3,10 +3,10 @@
 Such a request is idempotent, and each gets its own answer. So only the sending is shared, and delays.py does the rest.
 """
 
-from redpaxos.paxos.effects import PROPOSERS
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.log import Delay, DelayMany
-from redpaxos.paxos.releases import DELAY_MANY_RELEASE
+from redpaxos.protocol.effects import PROPOSERS
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.log import Delay, DelayMany
+from redpaxos.protocol.releases import DELAY_MANY_RELEASE
 from redpaxos.rpc.connection import Connection
 from redpaxos.rpc.loop import Timer, cancel_timer
 from redpaxos.rpc.merging import BUSY_COUNT, ENOUGH_COUNT, REQUEST_BYTES, VALUE_BYTES

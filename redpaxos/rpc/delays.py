@@ -1,4 +1,4 @@
-"""Send requests about delayed values to the leader (paxos/requests/delays.py)."""
+"""Send requests about delayed values to the leader (replica/requests/delays.py)."""
 
 from collections.abc import Sequence
 from typing import cast
@@ -6,9 +6,9 @@ from typing import cast
 from msgspec.structs import replace
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
-from redpaxos.paxos.effects import PROPOSERS
-from redpaxos.paxos.messages.log import CheckDelays, Delay, DelayMany, DelaysChecked, DelayStatus
-from redpaxos.paxos.messages.wire import WireMessage
+from redpaxos.protocol.effects import PROPOSERS
+from redpaxos.protocol.messages.log import CheckDelays, Delay, DelayMany, DelaysChecked, DelayStatus
+from redpaxos.protocol.messages.wire import WireMessage
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.refusals import rejected_error, why_unknown
 

@@ -3,8 +3,8 @@
 from collections.abc import Callable
 from typing import Self
 
-from redpaxos.paxos.messages.wire import WireMessage
-from redpaxos.paxos.retry import Latency, RetryTimeout
+from redpaxos.protocol.messages.wire import WireMessage
+from redpaxos.protocol.retry import Latency, RetryTimeout
 from redpaxos.rpc.connection import Connection, Listener, Response, topic_of
 
 

@@ -7,8 +7,8 @@ the entries again. Like a producer's record (producer_record.py), it is a hidden
 import logging
 
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.machines.kv.hidden import IMPORT_PREFIX
-from redpaxos.paxos.machines.kv.messages import (
+from redpaxos.machines.kv.hidden import IMPORT_PREFIX
+from redpaxos.protocol.messages.keys import (
     KEY_VALUE,
     LONGEST_TTL_SECONDS,
     ExemptTransaction,
@@ -19,7 +19,7 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_result,
     encode,
 )
-from redpaxos.paxos.settings import CALL_SETTINGS
+from redpaxos.protocol.settings import CALL_SETTINGS
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.kv_messages import decode_answer

@@ -9,7 +9,7 @@ from typing import Annotated, Any, Literal, Union, get_args, get_origin
 import msgspec
 from msgspec import Struct, UnsetType
 
-from redpaxos.paxos.published.json_text import why_not_json
+from redpaxos.protocol.published.json_text import why_not_json
 from redpaxos.support.text import shortened_utf8
 
 _NOUNS: dict[Any, str] = {

@@ -5,10 +5,10 @@ decides by the error's type, so it may reword a message. Users catch the public 
 """
 
 from redpaxos.errors import ForgottenError, IdCancelledError, IdWaitingError, NotDoneError, RejectedError
-from redpaxos.paxos.machines.kv.quota import NO_ROOM
-from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
-from redpaxos.paxos.messages.reads import RESTORING
-from redpaxos.paxos.messages.wire import NO_LOG, NO_QUORUM, OVERLOADED
+from redpaxos.machines.kv.quota import NO_ROOM
+from redpaxos.protocol.messages.decrees import FORGOTTEN_REASON
+from redpaxos.protocol.messages.reads import RESTORING
+from redpaxos.protocol.messages.wire import NO_LOG, NO_QUORUM, OVERLOADED
 
 _TOO_LARGE = "bytes, at most"
 _UNKNOWN = "unknown: "
@@ -69,7 +69,7 @@ def is_forgotten(reason: str) -> bool:
 
 
 def is_restoring(reason: str) -> bool:
-    """Return whether the reason is that a backup is being restored (paxos/requests/restore_gate.py)."""
+    """Return whether the reason is that a backup is being restored (replica/requests/restore_gate.py)."""
     return reason.startswith(RESTORING)
 
 

@@ -11,8 +11,8 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from redpaxos.errors import NotDoneError, OtherClusterError, RejectedError
-from redpaxos.paxos.groups import LOG, decides_members
-from redpaxos.paxos.retry import backoff
+from redpaxos.protocol.groups import LOG, decides_members
+from redpaxos.protocol.retry import backoff
 from redpaxos.rpc.commands import Commands, Committed
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder, leads
 from redpaxos.rpc.loop import Loop, Work

@@ -5,8 +5,8 @@ from typing import NamedTuple
 import msgspec
 from msgspec import Struct
 
-from redpaxos.paxos.effects import EVERYONE
-from redpaxos.paxos.messages.wire import AskReport, Report, WireMessage
+from redpaxos.protocol.effects import EVERYONE
+from redpaxos.protocol.messages.wire import AskReport, Report, WireMessage
 from redpaxos.rpc.connection import Connection
 
 _SURVEY_SECONDS = 2.0

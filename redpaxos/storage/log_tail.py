@@ -6,7 +6,7 @@ from operator import attrgetter
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.storage.records import Learned
+from redpaxos.protocol.store.records import Learned
 
 _SLOT = attrgetter("slot")
 _FIRST_REVISION = attrgetter("first_revision")

@@ -3,7 +3,7 @@
 import errno
 from typing import IO
 
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 
 try:
     import fcntl

@@ -8,9 +8,9 @@ from msgspec.structs import replace
 
 from redpaxos.decisions import EPOCH, MILLISECOND, Decision
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.headers import Headers
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.headers import Headers
+from redpaxos.protocol.values import Entry
 from redpaxos.rpc.arguments import checked_id, checked_number, checked_stream, stored_values, to_json
 from redpaxos.rpc.commands import to_decision
 

@@ -6,8 +6,8 @@ from typing import Any, Literal
 
 from msgspec import Struct
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.groups import LOG, decree_name
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.groups import LOG, decree_name
 from redpaxos.support.comparison import PartlyCompared
 from redpaxos.support.text import printable, shortened
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Row, describe_ballot, draw

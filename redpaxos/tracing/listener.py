@@ -15,8 +15,8 @@ import time
 from contextlib import suppress
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, THRIFTY_SUFFIX
-from redpaxos.paxos.errors import MalformedError
+from redpaxos.protocol.effects import ACCEPTORS, EVERYONE, LEARNERS, THRIFTY_SUFFIX
+from redpaxos.protocol.errors import MalformedError
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import ProtocolEvent
 from redpaxos.transport.base import Transport, TransportError

@@ -17,7 +17,7 @@ from redpaxos.actors import (
     memory_network,
     redis_network,
 )
-from redpaxos.paxos.storage.records import Voted
+from redpaxos.protocol.store.records import Voted
 from redpaxos.storage.base import StorageError
 from redpaxos.storage.memory import MemoryStorage
 from tests.actors import subclasses

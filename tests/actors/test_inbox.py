@@ -4,9 +4,9 @@ from types import SimpleNamespace
 
 from redpaxos.actors.inbox import LIMIT_BYTES, Inbox
 from redpaxos.actors.messages import Receipt, public_message
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages import wire
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages import wire
 
 
 def accept(slot, size_bytes=LIMIT_BYTES // 2):

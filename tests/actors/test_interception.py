@@ -13,10 +13,10 @@ from redpaxos.actors.local_reads import LocalReads
 from redpaxos.actors.messages import receipt_of
 from redpaxos.event_loop.cycles.acceptor import AcceptorLoop
 from redpaxos.event_loop.incoming.mailbox import LocalDelivery
-from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.local import Suspected
-from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Nack, Prepare, ProbeReply, Promise, Vote
+from redpaxos.protocol.ballot import END_SLOT, Ballot
+from redpaxos.protocol.groups import LOG, decree_group
+from redpaxos.protocol.messages.local import Suspected
+from redpaxos.protocol.messages.wire import Accept, Accepted, Decided, Nack, Prepare, ProbeReply, Promise, Vote
 from tests.event_loop.stage import Stage
 from tests.helpers.inbox import wait_until
 from tests.paxos.consensus.proposers import loss_probe

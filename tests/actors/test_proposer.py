@@ -15,8 +15,8 @@ from redpaxos.actors import (
     Proposer,
 )
 from redpaxos.event_loop.incoming.mailbox import LocalDelivery
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Suspected
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import Suspected
 from tests.actors import subclasses
 from tests.actors.subclasses import SECONDS, THREE, logging_to, scripted
 

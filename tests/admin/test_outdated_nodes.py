@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.admin.doctor import examine_nodes
 from redpaxos.admin.health import Health
-from redpaxos.paxos.settings import Settings, shared_values
+from redpaxos.protocol.settings import Settings, shared_values
 from tests.helpers.reports import answers
 
 OLD = {"release": 9, "highest_release": 9, "cluster_release": 9}

@@ -8,7 +8,7 @@ from redpaxos.admin.doctor import compare_settings
 from redpaxos.admin.health import Health
 from redpaxos.admin.report import read_reports
 from redpaxos.node.monitor import Monitor
-from redpaxos.paxos.settings import SHARED_SETTINGS, Settings, shared_values
+from redpaxos.protocol.settings import SHARED_SETTINGS, Settings, shared_values
 from tests.helpers.logs import own_records
 from tests.helpers.reports import answer
 

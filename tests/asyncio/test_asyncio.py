@@ -16,7 +16,7 @@ import redpaxos.asyncio
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import AddressError, LockLostError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Change, Condition, Put, Subject
-from redpaxos.paxos.messages.wire import FindLeader, WireMessage
+from redpaxos.protocol.messages.wire import FindLeader, WireMessage
 from redpaxos.rpc.connection import Connection
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport

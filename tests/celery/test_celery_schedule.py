@@ -15,7 +15,7 @@ from celery.schedules import crontab, schedule
 
 from redpaxos.celery import Scheduler
 from redpaxos.client import Client
-from redpaxos.paxos.machines.kv.messages import SetQuota
+from redpaxos.protocol.messages.keys import SetQuota
 from tests.helpers.logs import records_of
 
 pytestmark = pytest.mark.slow

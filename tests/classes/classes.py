@@ -5,7 +5,7 @@ from msgspec.msgpack import decode
 from redpaxos.classes.replicated import Answer, methods_of
 from redpaxos.classes.runner import Runner
 from redpaxos.classes.wrapping import as_machine
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.store.formats import RELEASE
 
 
 def stored(kind, parts=()):

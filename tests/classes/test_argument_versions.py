@@ -10,7 +10,7 @@ from msgspec.msgpack import decode
 
 from redpaxos.classes.replicated import Answer, asking_for_details, methods_of
 from redpaxos.classes.wrapping import as_machine
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.store.formats import RELEASE
 from tests.classes.classes import Host
 
 MORNING = datetime(2030, 1, 1, 9, tzinfo=timezone(timedelta(hours=3)))

@@ -13,7 +13,7 @@ from redpaxos.classes.changes import CHANGE_BYTES, FIRST_VERSION
 from redpaxos.classes.replicated import methods_of, read
 from redpaxos.classes.runner import FieldError
 from redpaxos.classes.wrapping import as_machine
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 from tests.classes.classes import Host, stored
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=ZoneInfo("Europe/Berlin"))

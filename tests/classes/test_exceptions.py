@@ -16,7 +16,7 @@ from redpaxos.classes.exceptions import VALUE_BYTES, Details, details_of
 from redpaxos.classes.raised import also, copy_of
 from redpaxos.classes.replicated import Answer, asking_for_details, methods_of, result_of_exception
 from redpaxos.errors import CommandRaisedError, NotDoneError
-from redpaxos.paxos.machines.raised import Raised
+from redpaxos.machines.raised import Raised
 
 
 class Hotel:

@@ -8,7 +8,7 @@ import pytest
 
 from redpaxos.classes.passing import Passed
 from redpaxos.classes.values import is_same
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 from tests.classes.classes import Host
 from tests.classes.deploys import Deploy
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.machines.kv.store import KeyValue
 
 
 @pytest.fixture

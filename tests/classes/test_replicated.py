@@ -13,9 +13,9 @@ import pytest
 
 from redpaxos.classes.replicated import Answer, describe_call, methods_of, read
 from redpaxos.classes.wrapping import as_machine
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.machines.raised import Raised
 from redpaxos.paxos.machines.port import batch_executor
-from redpaxos.paxos.machines.raised import Raised
+from redpaxos.protocol.errors import ConfigurationError
 from tests.classes.shop import Order, Shop, run
 
 

@@ -21,7 +21,7 @@ from msgspec.msgpack import decode, encode
 
 from redpaxos.classes.changes import CHANGE_BYTES, decode_edits, decode_outcome
 from redpaxos.classes.replicated import NO_SUCH_METHOD, Answer, methods_of, read
-from redpaxos.paxos.machines.raised import Raised
+from redpaxos.machines.raised import Raised
 from tests.classes.classes import Host
 
 

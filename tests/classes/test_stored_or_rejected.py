@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.classes.changes import CHANGE_BYTES
 from redpaxos.classes.values import is_mutable
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 from tests.classes.deploys import Deploy
 
 ROWS = "rows: dict[int, Row] = {}"

@@ -9,8 +9,8 @@ import redis
 from cryptography import x509
 
 from redpaxos.admin import doctor as examination
-from redpaxos.paxos.messages.codec import Codec
-from redpaxos.paxos.messages.wire import AskReport
+from redpaxos.protocol.messages.codec import Codec
+from redpaxos.protocol.messages.wire import AskReport
 from tests.helpers.command_line import lines_of, said
 from tests.helpers.proxy import Proxy
 from tests.helpers.servers import RedisServer, Sentinel

@@ -13,7 +13,7 @@ from redpaxos.cli import cli
 from redpaxos.cli.options import Cluster
 from redpaxos.client import thread_of
 from redpaxos.errors import OutcomeUnknownError
-from redpaxos.paxos.messages.log import IdPosition
+from redpaxos.protocol.messages.log import IdPosition
 from redpaxos.rpc.chains import submit_chain
 from redpaxos.testing import LocalCluster
 from tests.helpers.cluster import eventually

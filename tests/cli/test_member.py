@@ -9,7 +9,7 @@ import pytest
 from redpaxos.admin.members.changes import require_replicas
 from redpaxos.admin.report import Report
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.members import first_members
+from redpaxos.protocol.members import first_members
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.member_changes import FIVE, REJOINS, WAITS, await_voters, listed, loaded, lose_disk, refusal, run
 from tests.project.manual.pages import blocks

@@ -10,9 +10,9 @@ from redpaxos.cli.commands.log import log
 from redpaxos.cli.options import Cluster
 from redpaxos.cli.output import print_entry
 from redpaxos.errors import TrimmedError
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.values import Entry
 from redpaxos.rpc.log_reader import skip_trimmed
 from redpaxos.testing import LocalCluster
 

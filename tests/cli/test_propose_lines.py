@@ -17,7 +17,7 @@ from typing import Any
 import pytest
 
 from redpaxos.cli.json_lines import LineError, read_values
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.rpc.survey import Limits
 from redpaxos.testing import LocalCluster
 from tests.helpers.command_line import Redpaxos, said

@@ -13,10 +13,10 @@ from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.health import Health
 from redpaxos.cli.commands.quota import Size
 from redpaxos.client import Client
+from redpaxos.machines.standard import STANDARD_MACHINES
 from redpaxos.node import Node, NodeConfig, disk_stores
 from redpaxos.once import ResultNotStoredError, once
-from redpaxos.paxos.machines.standard import STANDARD_MACHINES
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.transport.open import open_transport
 from tests.admin.backup.backup_samples import FORMAT_1
 from tests.helpers.cluster import eventually

@@ -99,7 +99,7 @@ def test_files_that_cannot_be_used_are_named_in_one_line(redpaxos: Redpaxos, tmp
     [
         ({"nodes": [{"name": "n1", "release": 9}]}, "release"),
         ({"limits": [["redpaxos.moved", "_FRAME_BYTES", 1]]}, "no limit redpaxos.moved._FRAME_BYTES"),
-        ({"limits": [["redpaxos.paxos.quorum", "_RENAMED", 1]]}, "no limit redpaxos.paxos.quorum._RENAMED"),
+        ({"limits": [["redpaxos.protocol.quorum", "_RENAMED", 1]]}, "no limit redpaxos.protocol.quorum._RENAMED"),
     ],
 )
 def test_a_plan_that_this_version_cannot_run_is_a_usage_error(redpaxos, tmp_path, fields, named):

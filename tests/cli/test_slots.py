@@ -6,7 +6,7 @@ from typing import Any
 import pytest
 
 from redpaxos.cli.slot_printer import SlotPrinter
-from redpaxos.paxos.machines.kv.messages import (
+from redpaxos.protocol.messages.keys import (
     Add,
     ClaimFree,
     CompareAndSet,
@@ -21,7 +21,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Transaction,
     encode,
 )
-from redpaxos.paxos.values import CloseSession, DigestRequest, MajorityDigest, OpenSession, Operations
+from redpaxos.protocol.values import CloseSession, DigestRequest, MajorityDigest, OpenSession, Operations
 from redpaxos.rpc.log_reader import LoggedAction, LoggedCommand, LoggedSlot
 
 Capture = pytest.CaptureFixture[str]

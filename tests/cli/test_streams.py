@@ -11,9 +11,9 @@ from click.testing import CliRunner
 from redpaxos.cli import cli
 from redpaxos.cli.commands import log
 from redpaxos.cli.options import Cluster
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.values import Append, Part
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.values import Append, Part
 from redpaxos.testing import LocalCluster
 from redpaxos.tracing.ladder import describe_value
 from tests.helpers.cluster import eventually

@@ -12,8 +12,8 @@ from redpaxos.cli.commands.kv import _bytes_of
 from redpaxos.cli.input import value_of
 from redpaxos.cli.options import FilePath, _read_secret
 from redpaxos.config.options import read_config
-from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.messages.codec import Codec, Envelope
+from redpaxos.protocol.errors import ConfigurationError
+from redpaxos.protocol.messages.codec import Codec, Envelope
 from tests.helpers.command_line import Redpaxos, said
 from tests.helpers.logs import own_messages
 

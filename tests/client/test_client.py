@@ -17,11 +17,11 @@ from redpaxos.client import Client, thread_of
 from redpaxos.decisions import Decision
 from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import CompareAndSet, Condition, Put, Subject, Written
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.log import ReadSelection, SelectedPage
-from redpaxos.paxos.messages.reads import Answer, Read
-from redpaxos.paxos.messages.wire import LogPage, ReadLog, WireMessage
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.log import ReadSelection, SelectedPage
+from redpaxos.protocol.messages.reads import Answer, Read
+from redpaxos.protocol.messages.wire import LogPage, ReadLog, WireMessage
+from redpaxos.protocol.values import Entry
 from redpaxos.transport.base import PayloadTooLargeError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.cluster import Cluster

@@ -9,7 +9,7 @@ import pytest
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Put
-from redpaxos.paxos.messages.wire import Query, Submit, TransferLeadership, WireMessage
+from redpaxos.protocol.messages.wire import Query, Submit, TransferLeadership, WireMessage
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.client.client_calls import ASK
 from tests.helpers.scripted import script

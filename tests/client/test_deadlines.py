@@ -8,8 +8,8 @@ import pytest
 
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.decrees import (
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.decrees import (
     NAME_COUNT,
     DecreesForgotten,
     DecreesPage,
@@ -17,9 +17,9 @@ from redpaxos.paxos.messages.decrees import (
     ListDecrees,
     ListedDecree,
 )
-from redpaxos.paxos.messages.log import LogStart, ReadSelection, SelectedPage, TrimLog
-from redpaxos.paxos.messages.wire import AskReport, LogPage, Outcome, OutcomeKind, Query, Report
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.messages.log import LogStart, ReadSelection, SelectedPage, TrimLog
+from redpaxos.protocol.messages.wire import AskReport, LogPage, Outcome, OutcomeKind, Query, Report
+from redpaxos.protocol.values import Entry
 from redpaxos.transport.base import TransportDownError
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.scripted import script

@@ -15,9 +15,9 @@ import redpaxos.asyncio
 from redpaxos.asyncio.bridge import AsyncItems
 from redpaxos.client import thread_of
 from redpaxos.errors import NotDoneError, TrimmedError
-from redpaxos.paxos.ballot import END_SLOT
-from redpaxos.paxos.messages.log import ReadSelection, RenewPolls
-from redpaxos.paxos.messages.wire import ReadLog
+from redpaxos.protocol.ballot import END_SLOT
+from redpaxos.protocol.messages.log import ReadSelection, RenewPolls
+from redpaxos.protocol.messages.wire import ReadLog
 from redpaxos.rpc.log_reader import LogReader
 from redpaxos.rpc.selection_reader import SelectionReader
 from redpaxos.testing import LocalCluster

@@ -3,7 +3,7 @@
 from unittest.mock import Mock
 
 from redpaxos.client.listing import list_streams
-from redpaxos.paxos.messages.log import StreamsPage
+from redpaxos.protocol.messages.log import StreamsPage
 
 
 def test_a_listing_that_only_chases_new_streams_is_completed_by_a_scan():

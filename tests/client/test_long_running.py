@@ -14,7 +14,7 @@ from msgspec.structs import replace
 import redpaxos.asyncio
 from redpaxos import iteration
 from redpaxos.errors import NotDoneError, RejectedError
-from redpaxos.paxos.settings import CALL_SETTINGS
+from redpaxos.protocol.settings import CALL_SETTINGS
 from redpaxos.rpc import outages
 from redpaxos.testing import LocalCluster
 

@@ -12,7 +12,7 @@ import redpaxos.asyncio
 from redpaxos.asyncio.bridge import when_settled
 from redpaxos.client import thread_of
 from redpaxos.errors import ConflictError, IdUsedError
-from redpaxos.paxos.messages.wire import SubmitMerged
+from redpaxos.protocol.messages.wire import SubmitMerged
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.refusals import public_type
 from redpaxos.testing import LocalCluster

@@ -14,7 +14,7 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos import Client, ConflictError, Decision, IdUsedError, NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.testing import LocalCluster
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.producers import send_all, values_in

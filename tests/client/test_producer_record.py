@@ -13,8 +13,8 @@ import redpaxos.asyncio
 from redpaxos import Client, IdUsedError, OutcomeUnknownError, RejectedError
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.client import thread_of
-from redpaxos.paxos.machines.kv.messages import Range, SetQuota
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.messages.keys import Range, SetQuota
+from redpaxos.protocol.settings import Settings
 from redpaxos.rpc.survey import Limits, survey
 from redpaxos.testing import LocalCluster
 from tests.helpers.cluster import eventually
@@ -271,7 +271,7 @@ def test_a_full_cluster_keeps_records(client: Client) -> None:
 
 
 def test_at_the_record_limit_a_producer_warns_and_gets_its_record_later(client: Client, monkeypatch, caplog) -> None:
-    monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
+    monkeypatch.setattr("redpaxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
     client.kv.call(SetQuota(450), 10)
     send_all(client, [0], id="other")
     with client.producer(id="p") as producer:

@@ -9,8 +9,8 @@ import pytest
 
 from redpaxos.errors import HistoryLostError, NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.kv import Condition, Delete, Found, Get, Put, Subject, Written
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE
-from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.protocol.messages.keys import KEY_VALUE
 from tests.helpers.cluster import eventually
 from tests.helpers.group import MEMBERS, Group
 from tests.helpers.histories import Chronicle

@@ -23,9 +23,9 @@ from redpaxos import (
     TrimmedError,
 )
 from redpaxos.client import listing
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.wire import Outcome, OutcomeKind, SubmitAppend
+from redpaxos.protocol.values import Entry
 from redpaxos.rpc.commands import to_decision
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.testing import LocalCluster

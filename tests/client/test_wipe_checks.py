@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.client.wipe_checks import absent_nodes, why_needed, why_no_quorum, why_too_few_copies
-from redpaxos.paxos.disks import Disk
-from redpaxos.paxos.messages.wipes import WipeProgress, store_of
+from redpaxos.protocol.disks import Disk
+from redpaxos.protocol.messages.wipes import WipeProgress, store_of
 from redpaxos.rpc.wipe_polls import Store
 
 # The first letter of a node's name says which actors it has. A node with an m is in memory.

@@ -7,7 +7,7 @@ from contextlib import ExitStack
 import pytest
 
 from redpaxos import NotDoneError, OutcomeUnknownError
-from redpaxos.paxos.messages.wire import NO_QUORUM
+from redpaxos.protocol.messages.wire import NO_QUORUM
 from tests.helpers.cluster import ACTORS, NODES, Cluster, eventually
 from tests.helpers.member_changes import run
 from tests.helpers.reply_channel import answer_to, published

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 import pytest
 
 from redpaxos.client import Client
-from redpaxos.paxos.messages.codec import FRAME_BYTES, WIRE_VERSION
+from redpaxos.protocol.messages.codec import FRAME_BYTES, WIRE_VERSION
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.histories import Chronicle
 from tests.helpers.servers import RedisServer

@@ -6,9 +6,9 @@ from contextlib import closing
 import pytest
 
 from redpaxos.channels.names import Channels
-from redpaxos.paxos.effects import EVERYONE
-from redpaxos.paxos.messages.codec import Codec
-from redpaxos.paxos.messages.wire import Heartbeat
+from redpaxos.protocol.effects import EVERYONE
+from redpaxos.protocol.messages.codec import Codec
+from redpaxos.protocol.messages.wire import Heartbeat
 from redpaxos.transport.open import open_transport
 from tests.helpers.cluster import MEMBERS, Cluster, eventually
 from tests.helpers.monitored_nodes import metric

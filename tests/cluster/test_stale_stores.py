@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.admin.health import Health
 from redpaxos.admin.report import read_reports
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.store.formats import RELEASE
 from tests.helpers.cluster import Cluster, eventually
 
 pytestmark = [pytest.mark.server, pytest.mark.processes]

@@ -5,7 +5,7 @@ from contextlib import ExitStack
 import pytest
 
 import redpaxos
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.store.formats import RELEASE
 from tests.helpers.cluster import DEADLINE_SECONDS, Cluster, eventually
 from tests.helpers.stores import SAMPLES, unpack
 

@@ -7,8 +7,8 @@ import pytest
 
 import redpaxos
 from redpaxos.node import STORAGES
-from redpaxos.paxos.releases import OLDEST_RELEASE
-from redpaxos.paxos.storage.formats import recorded_release
+from redpaxos.protocol.releases import OLDEST_RELEASE
+from redpaxos.protocol.store.formats import recorded_release
 from tests.compatibility.release_4.hotel import OPTIONS
 from tests.helpers.cluster import DEADLINE_SECONDS, Cluster, eventually
 from tests.helpers.stores import SAMPLES, unpack

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 
 from redpaxos import ForgottenError
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.store.formats import RELEASE
 from tests.compatibility.release_4.hotel import OPTIONS, Hotel
 from tests.helpers.cluster import ACTORS, Cluster, eventually
 from tests.helpers.member_changes import run

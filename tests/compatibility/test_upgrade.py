@@ -9,7 +9,7 @@ from itertools import count
 import pytest
 
 from redpaxos.errors import NotDoneError
-from redpaxos.paxos.storage.formats import KEPT_RELEASES, RELEASE
+from redpaxos.protocol.store.formats import KEPT_RELEASES, RELEASE
 from tests.compatibility.consuming import consuming
 from tests.helpers.cluster import LAYOUTS, Cluster, eventually
 from tests.helpers.load import Load, working

@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.config.options import read_config
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 
 
 def read(tmp_path, value):

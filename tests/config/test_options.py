@@ -12,8 +12,8 @@ from redpaxos.cli.options import Seconds
 from redpaxos.config.options import read_config, read_options, timeout_in
 from redpaxos.gateway.passwords import DECOY
 from redpaxos.gateway.users import read_users
-from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.errors import ConfigurationError
+from redpaxos.protocol.settings import Settings
 from redpaxos.support.text import parse_duration
 from tests.config.all_options import options_of
 from tests.helpers.command_line import lines_of, said

@@ -11,8 +11,8 @@ import redpaxos.asyncio
 from redpaxos import AddressError, connect, serve
 from redpaxos.actors import Acceptor, memory_network, redis_network
 from redpaxos.config import variables
-from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.errors import ConfigurationError
+from redpaxos.protocol.settings import Settings
 from redpaxos.testing import LocalCluster
 from tests.helpers.logs import messages_from
 

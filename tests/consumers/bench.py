@@ -4,9 +4,9 @@ from redpaxos.consumers import shares
 from redpaxos.consumers.job import checked_options
 from redpaxos.consumers.reservations import Holds
 from redpaxos.consumers.schedule import Schedule
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard, shard_of
-from redpaxos.paxos.values import Entry
+from redpaxos.machines.kv.consumers import SHARD_COUNT, Record, Shard, shard_of
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.values import Entry
 
 EPOCH = 1000.0
 

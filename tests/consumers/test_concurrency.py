@@ -10,8 +10,8 @@ import redpaxos.asyncio
 from redpaxos import OutcomeUnknownError
 from redpaxos.consumers import retries
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import CLAIMS
-from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
+from redpaxos.machines.kv.consumers import CLAIMS
+from redpaxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.consumers.checker import entries_of
 from tests.consumers.workers import failing
 

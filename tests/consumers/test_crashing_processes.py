@@ -8,8 +8,8 @@ from contextlib import ExitStack
 import pytest
 
 from redpaxos import connect
-from redpaxos.paxos.machines.kv.consumers import CLAIMS
-from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
+from redpaxos.machines.kv.consumers import CLAIMS
+from redpaxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.command_line import DEADLINE_SECONDS, Command
 

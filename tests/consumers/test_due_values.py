@@ -5,8 +5,8 @@ from datetime import UTC, datetime, timedelta
 import pytest
 import time_machine
 
-from redpaxos.paxos.effects import NOTHING
-from redpaxos.paxos.requests.delays import DelayHandler
+from redpaxos.protocol.effects import NOTHING
+from redpaxos.replica.requests.delays import DelayHandler
 from redpaxos.testing import LocalCluster
 
 DAY = timedelta(days=1)

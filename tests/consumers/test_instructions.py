@@ -16,7 +16,7 @@ from redpaxos.consumers import ParkedStream
 from redpaxos.consumers.edits import edit_streams
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.consumers.survey import outlines_with_all_pauses
-from redpaxos.paxos.machines.kv.consumers import Failure, Straggler
+from redpaxos.machines.kv.consumers import Failure, Straggler
 from tests.consumers.bench import EPOCH, Bench
 
 DAY_SECONDS = 86400

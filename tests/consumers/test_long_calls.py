@@ -5,8 +5,8 @@ import pytest
 from redpaxos.consumers import retries
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.consumers.worker import Worker
-from redpaxos.paxos.machines.kv.consumers import CLAIMS
-from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
+from redpaxos.machines.kv.consumers import CLAIMS
+from redpaxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.consumers.checker import entries_of
 from tests.consumers.workers import failing
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS

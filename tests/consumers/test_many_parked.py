@@ -9,8 +9,8 @@ from redpaxos import GiveUp
 from redpaxos.admin.overview import Observer
 from redpaxos.consumers import edits, failures, pace, schedule, tenure
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import STREAM_KEYS
-from redpaxos.paxos.machines.kv.messages import SetQuota
+from redpaxos.machines.kv.consumers import STREAM_KEYS
+from redpaxos.protocol.messages.keys import SetQuota
 from tests.helpers.cluster import eventually
 
 
@@ -52,7 +52,7 @@ def test_a_blocked_worker_is_reported_until_one_command_frees_it(workers, client
     if limit == "too many":
         monkeypatch.setattr(tenure, "_KEY_COUNT", 3)
     else:
-        monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
+        monkeypatch.setattr("redpaxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
         monkeypatch.setattr(tenure, "_STRAGGLER_BYTES", 1000)
         client.kv.call(SetQuota(1), 60)
     append(client, ["bad"] * 3)
@@ -86,7 +86,7 @@ def test_a_low_value_bytes_limits_neither_parking_nor_a_retry(workers, client):
 
 def test_without_room_for_keys_a_few_parked_streams_stop_no_others(workers, client, monkeypatch):
     workers.drain()
-    monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
+    monkeypatch.setattr("redpaxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
     client.kv.call(SetQuota(1), 60)
     append(client, ["bad"] * 3)
     workers.start(cook, attempts=1)

@@ -11,10 +11,10 @@ from redpaxos.admin.overview import Observer
 from redpaxos.admin.report import read_reports
 from redpaxos.consumers.fresh import Fresh
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT
-from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
-from redpaxos.paxos.machines.kv.messages import SetQuota, encode
-from redpaxos.paxos.machines.kv.old_consumers import OLD_RECORD, OldRecord, OldShard
+from redpaxos.machines.kv.consumers import SHARD_COUNT
+from redpaxos.machines.kv.hidden import CONSUMER_PREFIX
+from redpaxos.machines.kv.old_consumers import OLD_RECORD, OldRecord, OldShard
+from redpaxos.protocol.messages.keys import SetQuota, encode
 from redpaxos.testing import LocalCluster
 from tests.consumers.workers import failing
 
@@ -64,7 +64,7 @@ def test_a_worker_passes_a_long_run_of_other_entries(workers, client):
 
 
 def test_at_the_record_limit_only_creation_is_refused(workers, client, monkeypatch):
-    monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
+    monkeypatch.setattr("redpaxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1)
     workers.drain()
     client.kv.call(SetQuota(1), 60)
     with pytest.raises(RejectedError, match="quota"):

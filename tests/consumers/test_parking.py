@@ -4,8 +4,8 @@ import pytest
 
 from redpaxos import RejectedError
 from redpaxos.consumers import ParkedStream, retries
-from redpaxos.paxos.machines.kv.consumers import CLAIMS
-from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
+from redpaxos.machines.kv.consumers import CLAIMS
+from redpaxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.consumers.workers import failing
 
 

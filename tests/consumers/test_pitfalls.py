@@ -7,7 +7,7 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard
+from redpaxos.machines.kv.consumers import SHARD_COUNT, Record, Shard
 from tests.helpers.cluster import eventually
 
 both_clients = pytest.mark.parametrize("is_async", [False, True])

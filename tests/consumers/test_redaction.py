@@ -8,7 +8,7 @@ from msgspec.structs import replace
 import redpaxos.asyncio
 from redpaxos import GiveUp, NotDoneError, Retry
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import STREAM_KEYS
+from redpaxos.machines.kv.consumers import STREAM_KEYS
 from tests.helpers.cluster import eventually
 
 REDACTED = "ValueError: <erased>"

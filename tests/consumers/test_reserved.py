@@ -9,7 +9,7 @@ from redpaxos.consumers import ParkedStream, shares
 from redpaxos.consumers.failures import DEATHS
 from redpaxos.consumers.keys import ConsumerKeys
 from redpaxos.consumers.reservations import Holds
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Marks
+from redpaxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Marks
 from tests.consumers.bench import Bench
 from tests.consumers.checker import entries_of
 from tests.consumers.workers import failing

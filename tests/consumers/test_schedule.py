@@ -12,9 +12,9 @@ from redpaxos.consumers import reservations, shares
 from redpaxos.consumers import schedule as module
 from redpaxos.consumers.backlog import State
 from redpaxos.consumers.reservations import Holds
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Failure, Shard, Straggler, Suspect
-from redpaxos.paxos.values import ERASED, Entry
+from redpaxos.machines.kv.consumers import SHARD_COUNT, Failure, Shard, Straggler, Suspect
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.values import ERASED, Entry
 from tests.consumers.bench import EPOCH, Bench
 
 

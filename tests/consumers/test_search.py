@@ -14,8 +14,8 @@ from msgspec.structs import replace
 import redpaxos.asyncio
 from redpaxos.consumers import retries, search
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import CLAIMS, Shard, Suspect, shard_of
-from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
+from redpaxos.machines.kv.consumers import CLAIMS, Shard, Suspect, shard_of
+from redpaxos.machines.kv.hidden import CONSUMER_PREFIX
 from tests.consumers.checker import entries_of
 from tests.helpers.cluster import DEADLINE_SECONDS as SECONDS
 from tests.helpers.cluster import eventually

@@ -7,7 +7,7 @@ import pytest
 
 from redpaxos import NotDoneError, OutcomeUnknownError, RejectedError
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import shard_of
+from redpaxos.machines.kv.consumers import shard_of
 from tests.consumers.workers import failing
 from tests.helpers.cluster import eventually
 

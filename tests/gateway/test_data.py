@@ -10,7 +10,7 @@ import pytest
 from redpaxos.errors import NotDoneError
 from redpaxos.gateway import limits
 from redpaxos.kv import Expiring, Put
-from redpaxos.paxos.machines.kv.messages import SetQuota
+from redpaxos.protocol.messages.keys import SetQuota
 from tests.helpers.cluster import eventually
 
 pytestmark = [pytest.mark.slow, pytest.mark.server]

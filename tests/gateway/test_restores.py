@@ -3,7 +3,7 @@
 import pytest
 import redis
 
-from redpaxos.paxos.machines.kv.messages import Restore
+from redpaxos.protocol.messages.keys import Restore
 from redpaxos.testing import LocalCluster
 from tests.gateway.gateways import ThreadGateway
 

@@ -9,7 +9,7 @@ from cryptography import x509
 from redpaxos.gateway import limits
 from redpaxos.gateway.serving import files
 from redpaxos.gateway.users import read_users
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 from tests.gateway.gateways import ThreadGateway, encoded, write_users
 from tests.helpers.cluster import eventually
 from tests.helpers.tls import write_certificate

@@ -13,7 +13,7 @@ from click.testing import CliRunner
 from redpaxos.cli import cli
 from redpaxos.gateway import limits
 from redpaxos.gateway.passwords import verify_password
-from redpaxos.paxos.machines.kv.messages import SetQuota
+from redpaxos.protocol.messages.keys import SetQuota
 from redpaxos.testing import LocalCluster
 from redpaxos.version import __version__
 from tests.gateway.gateways import DEADLINE_SECONDS, ProcessGateway, children_of

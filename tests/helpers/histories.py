@@ -36,8 +36,8 @@ from redpaxos.kv import (
     Written,
 )
 from redpaxos.locks import LOCKS, Lock
-from redpaxos.paxos.machines.kv.messages import Add, Append, Changes, KeyValueCommand, KeyValueQuestion, KeyValueResult
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.messages.keys import Add, Append, Changes, KeyValueCommand, KeyValueQuestion, KeyValueResult
+from redpaxos.protocol.values import Entry
 from redpaxos.rpc.arguments import to_json
 from redpaxos.rpc.handles import QueryClient, SessionHandle
 from redpaxos.simulation.linearizability.check import Linearizable, check

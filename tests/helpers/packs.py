@@ -7,7 +7,7 @@ from compression import zstd
 from contextlib import closing, suppress
 from pathlib import Path
 
-from redpaxos.paxos.values import Append, Part
+from redpaxos.protocol.values import Append, Part
 
 _FRAME_START = re.compile(re.escape(b"\x28\xb5\x2f\xfd"))
 # No pack in a test is larger.

@@ -4,7 +4,7 @@ from concurrent.futures import Future
 from typing import Any
 
 from redpaxos import Client, ConflictError, Decision, IdUsedError
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from tests.helpers.cluster import eventually
 
 KEY = "ids/producer/#/p"

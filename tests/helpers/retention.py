@@ -5,8 +5,8 @@ from contextlib import contextmanager
 
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.source import ask, take_backup
-from redpaxos.paxos.messages.backups import ReadBackup, Section
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.messages.backups import ReadBackup, Section
+from redpaxos.protocol.store.formats import RELEASE
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.reply_channel import answer_to
 

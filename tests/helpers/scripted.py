@@ -6,9 +6,9 @@ from itertools import count
 import pytest
 
 from redpaxos.channels.names import Channels
-from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
-from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo, WireMessage
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.messages.codec import Codec, Envelope, GroupMessage
+from redpaxos.protocol.messages.wire import FindLeader, LeaderInfo, WireMessage
+from redpaxos.protocol.store.formats import RELEASE
 from redpaxos.transport.memory import MemoryTransport
 
 _publish, _numbers = MemoryTransport.publish, count(1)

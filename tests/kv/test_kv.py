@@ -10,7 +10,7 @@ import pytest
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
 from redpaxos.kv import Put, Written
-from redpaxos.paxos.machines.kv.messages import KeyValueResult
+from redpaxos.protocol.messages.keys import KeyValueResult
 from tests.helpers.cluster import DEADLINE_SECONDS, Cluster
 from tests.helpers.group import Group
 from tests.helpers.histories import Chronicle

@@ -6,8 +6,8 @@ import pytest
 
 from redpaxos.kv import Append, CompareAndSet, Delete, Expiring, KeyValueStore, Put, Transaction
 from redpaxos.machine import MachineClient
-from redpaxos.paxos.machines.kv.messages import ClaimFree, Free
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.messages.keys import ClaimFree, Free
+from redpaxos.protocol.store.formats import RELEASE
 
 PLAIN, EPHEMERAL = Put("k", b""), Put("k", b"", ephemeral=True)
 

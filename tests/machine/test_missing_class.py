@@ -9,7 +9,7 @@ import redpaxos
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.errors import AddressError, RejectedError
-from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.machines.kv.store import KeyValue
 from tests.helpers.cluster import DEADLINE_SECONDS, eventually
 from tests.helpers.lottery import Lottery, warnings
 

@@ -13,12 +13,12 @@ from redpaxos.admin.health import Health
 from redpaxos.admin.replicas import complete_replicas
 from redpaxos.errors import NodeFailedError, NotDoneError, RejectedError
 from redpaxos.node import Node, NodeConfig, disk_stores
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
-from redpaxos.paxos.replica.machine_use import MachineUse
-from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.records import Voted
-from redpaxos.paxos.values import OpenSession, Operations, Upgrade
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.keys import KEY_VALUE, Put, encode
+from redpaxos.protocol.settings import Settings
+from redpaxos.protocol.store.records import Voted
+from redpaxos.protocol.values import OpenSession, Operations, Upgrade
+from redpaxos.replica.execution.machine_use import MachineUse
 from redpaxos.storage.sqlite import SqliteStorage
 from redpaxos.transport.open import open_transport
 from tests.helpers.cluster import DEADLINE_SECONDS, eventually, settle

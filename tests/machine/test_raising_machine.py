@@ -12,7 +12,7 @@ import redpaxos.asyncio
 from redpaxos import CommandRaisedError, NodeFailedError, RejectedError
 from redpaxos.client import Client
 from redpaxos.node import Node, NodeConfig
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.transport.memory import MemoryHub, MemoryTransport
 from tests.helpers.cluster import DEADLINE_SECONDS, MEMBERS, Cluster, eventually, settle
 from tests.helpers.machines import Sum, make_storage

@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.node import disks, mounts
 from redpaxos.node.disks import disk_of, machine_id
-from redpaxos.paxos.disks import Disk
+from redpaxos.protocol.disks import Disk
 
 # The block devices, each with its hardware or with the devices that it consists of.
 HARDWARE = {"sda": "0:0:0:0", "sdb": "1:0:0:0", "nvme0n1": "nvme0", "nvme0n2": "nvme0"}

@@ -17,7 +17,7 @@ from redis import Redis
 
 from redpaxos import NotDoneError, RedpaxosError
 from redpaxos.admin.health import Health
-from redpaxos.paxos.messages.wire import DISK_FULL
+from redpaxos.protocol.messages.wire import DISK_FULL
 from tests.helpers.cluster import ACTORS, DEADLINE_SECONDS, NODES, Cluster, eventually
 from tests.helpers.servers import RedisServer
 

@@ -2,7 +2,6 @@
 
 import pytest
 
-from redpaxos.paxos.assembly import assemble_acceptor, assemble_learner, assemble_proposer
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
@@ -10,48 +9,49 @@ from redpaxos.paxos.consensus.decree_proposer import DecreeProposer
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.majority_clock import MajorityClock
 from redpaxos.paxos.consensus.thrifty_quorum import ThriftyQuorum
-from redpaxos.paxos.effects import NOTHING, Effects, sending_local
 from redpaxos.paxos.election.candidate import Candidate
 from redpaxos.paxos.election.leader_timeout import Follower
 from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer
 from redpaxos.paxos.election.responder import ElectionResponder
 from redpaxos.paxos.election.transferee import Transferee
-from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.hooks import Flushing, Observing, Working
 from redpaxos.paxos.membership.state_transfer import StateSource
-from redpaxos.paxos.messages.local import Begin, Deposed, FindDecision, Following, Message, Undecided
-from redpaxos.paxos.published.announcements import JsonAnnouncer
-from redpaxos.paxos.replica.compaction import Compaction
-from redpaxos.paxos.replica.completeness import Completeness
-from redpaxos.paxos.replica.consistency_check import ConsistencyCheck
-from redpaxos.paxos.replica.erasure_barrier import ErasureBarrier
-from redpaxos.paxos.replica.purge import Purge
-from redpaxos.paxos.replica.reclaiming import Reclaiming
-from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.replica.snapshot_transfer import SnapshotSource
-from redpaxos.paxos.replica.state_check import StateCheck
-from redpaxos.paxos.replica.truncation import Truncation
-from redpaxos.paxos.replica.upgrade import ClusterUpgrade
-from redpaxos.paxos.requests.backups import BackupHandler, DecreeSource, VoteSource
-from redpaxos.paxos.requests.commands import CommandHandler
-from redpaxos.paxos.requests.decrees import DecreeHandler, DecreeLister
-from redpaxos.paxos.requests.delays import DelayHandler
-from redpaxos.paxos.requests.erasing import EraseHandler
-from redpaxos.paxos.requests.id_lookups import IdLookupHandler
-from redpaxos.paxos.requests.json_reads import JsonReadHandler
-from redpaxos.paxos.requests.key_expiry import KeyExpiry
-from redpaxos.paxos.requests.log_pages import LogPageHandler
-from redpaxos.paxos.requests.operations import OperationHandler
-from redpaxos.paxos.requests.queries import Demand, QueryHandler
-from redpaxos.paxos.requests.restore_gate import RestoreGate
-from redpaxos.paxos.requests.retention import Retention
-from redpaxos.paxos.requests.stream_listing import StreamLister
-from redpaxos.paxos.requests.watches import WatchTrigger
 from redpaxos.paxos.role_group import RoleGroup
-from redpaxos.paxos.scrub.chosen_mark import ChosenMark
-from redpaxos.paxos.scrub.damaged_leader import DamagedLeader
-from redpaxos.paxos.scrub.snapshot_check import SnapshotCheck
-from redpaxos.paxos.storage.records import RoundUsed
+from redpaxos.protocol.effects import NOTHING, Effects, sending_local
+from redpaxos.protocol.groups import LOG, decree_group
+from redpaxos.protocol.hooks import Flushing, Observing, Working
+from redpaxos.protocol.messages.local import Begin, Deposed, FindDecision, Following, Message, Undecided
+from redpaxos.protocol.published.announcements import JsonAnnouncer
+from redpaxos.protocol.store.records import RoundUsed
+from redpaxos.replica.assembly import assemble_acceptor, assemble_learner, assemble_proposer
+from redpaxos.replica.execution.compaction import Compaction
+from redpaxos.replica.execution.completeness import Completeness
+from redpaxos.replica.execution.consistency_check import ConsistencyCheck
+from redpaxos.replica.execution.erasure_barrier import ErasureBarrier
+from redpaxos.replica.execution.purge import Purge
+from redpaxos.replica.execution.reclaiming import Reclaiming
+from redpaxos.replica.execution.replica import Replica
+from redpaxos.replica.execution.snapshot_transfer import SnapshotSource
+from redpaxos.replica.execution.state_check import StateCheck
+from redpaxos.replica.execution.truncation import Truncation
+from redpaxos.replica.execution.upgrade import ClusterUpgrade
+from redpaxos.replica.requests.backups import BackupHandler, DecreeSource, VoteSource
+from redpaxos.replica.requests.commands import CommandHandler
+from redpaxos.replica.requests.decrees import DecreeHandler, DecreeLister
+from redpaxos.replica.requests.delays import DelayHandler
+from redpaxos.replica.requests.erasing import EraseHandler
+from redpaxos.replica.requests.id_lookups import IdLookupHandler
+from redpaxos.replica.requests.json_reads import JsonReadHandler
+from redpaxos.replica.requests.key_expiry import KeyExpiry
+from redpaxos.replica.requests.log_pages import LogPageHandler
+from redpaxos.replica.requests.operations import OperationHandler
+from redpaxos.replica.requests.queries import Demand, QueryHandler
+from redpaxos.replica.requests.restore_gate import RestoreGate
+from redpaxos.replica.requests.retention import Retention
+from redpaxos.replica.requests.stream_listing import StreamLister
+from redpaxos.replica.requests.watches import WatchTrigger
+from redpaxos.replica.scrub.chosen_mark import ChosenMark
+from redpaxos.replica.scrub.damaged_leader import DamagedLeader
+from redpaxos.replica.scrub.snapshot_check import SnapshotCheck
 from tests.helpers.node_context import FIRST, context, empty_store
 
 DECREE = decree_group("colour")

@@ -25,15 +25,15 @@ KNOWN = {
     "redpaxos/admin/backup/source.py": 1,
     "redpaxos/consumers/redaction.py": 1,
     "redpaxos/consumers/retries.py": 1,
-    "redpaxos/paxos/machines/kv/old_consumers.py": 2,
-    "redpaxos/paxos/machines/raised.py": 1,
+    "redpaxos/machines/kv/old_consumers.py": 2,
+    "redpaxos/machines/raised.py": 1,
     # These only choose advice, the wording of a log line, or the label of a metric.
     "redpaxos/admin/broker.py": 1,
     "redpaxos/admin/doctor.py": 3,
     "redpaxos/channels/request_lines.py": 1,
     "redpaxos/cli/options.py": 3,
     "redpaxos/event_loop/metering/meter.py": 3,
-    "redpaxos/paxos/requests/command_responses.py": 1,
+    "redpaxos/replica/requests/command_responses.py": 1,
     # The module compares its own constants, and raises no error with them.
     "transport/redis/dialer.py": 2,
 }

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-KV = "redpaxos/paxos/machines/kv"
+KV = "redpaxos/machines/kv"
 PRINTER = "redpaxos/cli/slot_printer.py"
 ENCODER = "redpaxos/rpc/kv_messages.py"
 UNION = "\nKeyValueCommand = "
@@ -23,13 +23,13 @@ def function_at(path, line):
 @pytest.mark.slow
 def test_mypy_asks_for_the_execution_gate_size_quota_and_printing_of_a_new_command(tmp_path):
     """Takes seconds, because it runs mypy without a cache."""
-    messages = f"{KV}/messages.py"
+    messages = "redpaxos/protocol/messages/keys.py"
     changed = tmp_path / "messages.py"
     changed.write_text((ROOT / messages).read_text().replace(UNION, f"{TRIAL}{UNION}Trial | "))
     incomplete = tmp_path / "incomplete.py"
-    incomplete.write_text("from redpaxos.paxos.machines.kv.traits import Traits\nTraits()\n")
+    incomplete.write_text("from redpaxos.machines.kv.traits import Traits\nTraits()\n")
     options = ["--follow-imports=skip", "--cache-dir", tmp_path / "cache", "--shadow-file", messages, changed]
-    command = [sys.executable, "-m", "mypy", *options, KV, PRINTER, ENCODER, incomplete]
+    command = [sys.executable, "-m", "mypy", *options, messages, KV, PRINTER, ENCODER, incomplete]
     output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout
 
     unhandled = re.findall(r'(\S+):(\d+): error: .*"assert_never" has incompatible type "Trial"', output)

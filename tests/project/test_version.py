@@ -6,9 +6,9 @@ import sys
 from pathlib import Path
 
 import redpaxos
-from redpaxos.paxos.messages.codec import LATEST_WIRE_VERSION
-from redpaxos.paxos.storage import formats
-from redpaxos.paxos.storage.formats import KEPT_RELEASES, RELEASE, snapshot_format, store_format, wire_version
+from redpaxos.protocol.messages.codec import LATEST_WIRE_VERSION
+from redpaxos.protocol.store import formats
+from redpaxos.protocol.store.formats import KEPT_RELEASES, RELEASE, snapshot_format, store_format, wire_version
 from tests.helpers import releases
 
 ROOT = Path(__file__).resolve().parents[2]

@@ -13,10 +13,10 @@ from types import SimpleNamespace
 
 from redpaxos.errors import NotDoneError, RedpaxosError
 from redpaxos.kv import Append, Condition, Get, Put, Range, Subject, appended_key
+from redpaxos.machines.kv.conditions import holds
 from redpaxos.once import WorkerDiedError, current_token, once
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.conditions import holds
-from redpaxos.paxos.machines.kv.messages import AMOUNT_LIMIT, KEY_VALUE, decode_result, encode
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.keys import AMOUNT_LIMIT, KEY_VALUE, decode_result, encode
 from redpaxos.recipes import EmptyError
 from redpaxos.simulation.scenarios.plan import shortest_second_of
 

@@ -6,8 +6,8 @@ import pytest
 
 from redpaxos.errors import OutcomeUnknownError
 from redpaxos.locks.requests import ClaimRequests
-from redpaxos.paxos.machines.kv.claims import FreeWatch, SparingWatches
-from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.machines.kv.claims import FreeWatch, SparingWatches
+from redpaxos.machines.kv.store import KeyValue
 from redpaxos.recipes import EmptyError
 from tests.helpers.cluster import eventually
 
@@ -42,7 +42,7 @@ def waiting(monkeypatch):
         dismiss(registry, watch)
         watches.discard(watch)
 
-    monkeypatch.setattr("redpaxos.paxos.requests.watches._WAIT_MILLISECONDS", 600_000)
+    monkeypatch.setattr("redpaxos.replica.requests.watches._WAIT_MILLISECONDS", 600_000)
     monkeypatch.setattr("redpaxos.rpc.reads._WATCH_SECONDS", 600.0)
     monkeypatch.setattr(FreeWatch, "__call__", add)
     monkeypatch.setattr(SparingWatches, "dismiss", remove)

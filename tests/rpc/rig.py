@@ -5,12 +5,12 @@ from itertools import count
 from random import Random
 
 from redpaxos.channels.names import LEARNER_SUFFIX, Channels
-from redpaxos.paxos.effects import PROPOSERS
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
-from redpaxos.paxos.messages.wire import FindLeader, LeaderInfo
-from redpaxos.paxos.settings import CALL_SETTINGS
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.effects import PROPOSERS
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.codec import Codec, Envelope, GroupMessage
+from redpaxos.protocol.messages.wire import FindLeader, LeaderInfo
+from redpaxos.protocol.settings import CALL_SETTINGS
+from redpaxos.protocol.store.formats import RELEASE
 from redpaxos.rpc.engine import Engine
 from redpaxos.rpc.futures import Reply
 

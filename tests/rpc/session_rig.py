@@ -7,9 +7,9 @@ from functools import partial
 from math import inf
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.paxos.messages.wire import Call, CallDeclined, Result, ResultKind, Results
-from redpaxos.paxos.settings import CallSettings
-from redpaxos.paxos.values import Operations
+from redpaxos.protocol.messages.wire import Call, CallDeclined, Result, ResultKind, Results
+from redpaxos.protocol.settings import CallSettings
+from redpaxos.protocol.values import Operations
 from redpaxos.rpc.sessions import PendingOperation
 from tests.rpc.rig import SEARCH, Rig
 

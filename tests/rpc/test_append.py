@@ -3,9 +3,9 @@
 import pytest
 
 from redpaxos.errors import ConflictError, NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.wire import OVERLOADED, LeaderInfo, Outcome, OutcomeKind, SubmitAppend
-from redpaxos.paxos.values import Append, Entry
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.wire import OVERLOADED, LeaderInfo, Outcome, OutcomeKind, SubmitAppend
+from redpaxos.protocol.values import Append, Entry
 from redpaxos.rpc.connection import PAUSE_SECONDS
 from redpaxos.transport.base import TransportDownError
 from tests.rpc.rig import Rig

@@ -1,7 +1,7 @@
 """A chain of appends gets its outcomes from a leader of any speed."""
 
-from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend
-from redpaxos.paxos.values import Append
+from redpaxos.protocol.messages.wire import Outcome, OutcomeKind, SubmitAppend
+from redpaxos.protocol.values import Append
 from redpaxos.rpc.chains import submit_chain
 from tests.rpc.rig import Rig
 

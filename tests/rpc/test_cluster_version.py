@@ -3,13 +3,13 @@
 import pytest
 
 from redpaxos.errors import NotDoneError, RejectedError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE
-from redpaxos.paxos.messages.log import ListStreams, ReadSelection, Selection
-from redpaxos.paxos.messages.wire import AskReport, FindLeader, ReadLog, Report, Submit
-from redpaxos.paxos.releases import FIRST_RELEASE, OLDEST_RELEASE
-from redpaxos.paxos.storage.formats import RELEASE
-from redpaxos.paxos.values import Append, Command, Part
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.keys import KEY_VALUE
+from redpaxos.protocol.messages.log import ListStreams, ReadSelection, Selection
+from redpaxos.protocol.messages.wire import AskReport, FindLeader, ReadLog, Report, Submit
+from redpaxos.protocol.releases import FIRST_RELEASE, OLDEST_RELEASE
+from redpaxos.protocol.store.formats import RELEASE
+from redpaxos.protocol.values import Append, Command, Part
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.sessions.unfinished import PendingOperation
 from tests.rpc.rig import MEMBERS, SEARCH, Rig

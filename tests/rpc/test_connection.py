@@ -1,10 +1,10 @@
 """A client takes each frame of a node once."""
 
 from redpaxos.channels.names import Channels
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Envelope, GroupMessage
-from redpaxos.paxos.messages.wire import LeaderInfo
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.codec import Envelope, GroupMessage
+from redpaxos.protocol.messages.wire import LeaderInfo
+from redpaxos.protocol.store.formats import RELEASE
 from redpaxos.rpc.connection import LEADERS
 from tests.rpc.rig import CODEC, Rig
 

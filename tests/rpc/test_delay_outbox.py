@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.messages.log import Delay, DelayMany, DelayStatus
+from redpaxos.protocol.messages.log import Delay, DelayMany, DelayStatus
 from redpaxos.rpc.delays import ask
 from tests.rpc.rig import Rig
 

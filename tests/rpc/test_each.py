@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError
-from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Submit, SubmitAppend
-from redpaxos.paxos.values import Append, Entry
+from redpaxos.protocol.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Submit, SubmitAppend
+from redpaxos.protocol.values import Append, Entry
 from redpaxos.rpc.each import append_each
 from redpaxos.support.durations import DefaultTimeout
 from tests.helpers.node_context import FIRST

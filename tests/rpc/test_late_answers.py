@@ -2,10 +2,10 @@
 
 import pytest
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.reads import Answer
-from redpaxos.paxos.messages.wire import LogPage, Outcome, OutcomeKind, ReadLog, Submit
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.reads import Answer
+from redpaxos.protocol.messages.wire import LogPage, Outcome, OutcomeKind, ReadLog, Submit
+from redpaxos.protocol.values import Command
 from tests.rpc.rig import Rig
 from tests.rpc.samples import ENTRY
 from tests.rpc.session_rig import located

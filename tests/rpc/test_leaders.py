@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.errors import NotDoneError, OutcomeUnknownError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.wire import (
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.wire import (
     FindLeader,
     LeadershipTransferred,
     Outcome,

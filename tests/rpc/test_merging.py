@@ -3,8 +3,8 @@
 import pytest
 
 from redpaxos.errors import ConflictError, NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.wire import (
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.wire import (
     NO_QUORUM,
     OVERLOADED,
     Appended,
@@ -14,7 +14,7 @@ from redpaxos.paxos.messages.wire import (
     SubmitAppend,
     SubmitMerged,
 )
-from redpaxos.paxos.values import Append, Command, Entry, Part
+from redpaxos.protocol.values import Append, Command, Entry, Part
 from redpaxos.rpc.merging import AppendCall
 from redpaxos.support.durations import DefaultTimeout
 from redpaxos.transport.base import TransportDownError

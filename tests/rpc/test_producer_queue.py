@@ -6,10 +6,10 @@ from functools import partial
 import pytest
 
 from redpaxos.errors import IdUsedError, NotDoneError, OutcomeUnknownError
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, SubmitAppend
-from redpaxos.paxos.slots.placeholders import trimmed_value, trimmed_values
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.wire import Outcome, OutcomeKind, SubmitAppend
+from redpaxos.protocol.slots.placeholders import trimmed_value, trimmed_values
+from redpaxos.protocol.values import Entry
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.producer_queue import ProducerQueue
 from redpaxos.rpc.producer_record import UnverifiedError

@@ -1,6 +1,6 @@
 """Which node a client reads from, and when it asks again."""
 
-from redpaxos.paxos.messages.reads import Answer
+from redpaxos.protocol.messages.reads import Answer
 from tests.rpc.rig import SEARCH, Rig
 
 

@@ -3,9 +3,9 @@
 import pytest
 
 from redpaxos.errors import ForgottenError, IdCancelledError, IdWaitingError, NotDoneError, RejectedError
-from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
-from redpaxos.paxos.messages.reads import RESTORING
-from redpaxos.paxos.messages.wire import DISK_FULL, NO_LOG, NO_QUORUM, OVERLOADED
+from redpaxos.protocol.messages.decrees import FORGOTTEN_REASON
+from redpaxos.protocol.messages.reads import RESTORING
+from redpaxos.protocol.messages.wire import DISK_FULL, NO_LOG, NO_QUORUM, OVERLOADED
 from redpaxos.rpc import refusals
 
 

@@ -3,10 +3,10 @@
 import pytest
 
 from redpaxos.errors import ForgottenError, NotDoneError, OutcomeUnknownError, RejectedError, UndecidedError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.decrees import FORGOTTEN_REASON
-from redpaxos.paxos.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.decrees import FORGOTTEN_REASON
+from redpaxos.protocol.messages.wire import NO_QUORUM, Outcome, OutcomeKind, Query, Submit
+from redpaxos.protocol.values import Command
 from redpaxos.rpc.refusals import public_type
 from redpaxos.transport.base import PayloadTooLargeError, TransportClosedError, TransportDownError, TransportError
 from tests.rpc.rig import MEMBERS, SEARCH, Rig

@@ -5,9 +5,9 @@ from functools import partial
 import pytest
 
 from redpaxos.errors import NotDoneError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.wire import NO_QUORUM, OVERLOADED, Outcome, OutcomeKind, Query, Submit
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.wire import NO_QUORUM, OVERLOADED, Outcome, OutcomeKind, Query, Submit
+from redpaxos.protocol.values import Command
 from redpaxos.rpc.refusals import public_type
 from tests.rpc.rig import MEMBERS, Rig
 from tests.rpc.samples import DECREE, ENTRY

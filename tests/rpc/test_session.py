@@ -7,9 +7,9 @@ from functools import partial
 from math import inf
 
 from redpaxos.errors import CommandRaisedError
-from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.messages.wire import Result, ResultKind, Results
-from redpaxos.paxos.values import CloseSession, OpenSession, Operations
+from redpaxos.machines.raised import Raised
+from redpaxos.protocol.messages.wire import Result, ResultKind, Results
+from redpaxos.protocol.values import CloseSession, OpenSession, Operations
 from tests.rpc.session_rig import (
     DONE,
     NOT_DONE,

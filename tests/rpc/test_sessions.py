@@ -6,8 +6,8 @@ from itertools import count
 import pytest
 
 from redpaxos.errors import NotDoneError
-from redpaxos.paxos.messages.wire import Call, CallDeclined, LeaderInfo, Result, ResultKind, Results
-from redpaxos.paxos.values import CloseSession, OpenSession
+from redpaxos.protocol.messages.wire import Call, CallDeclined, LeaderInfo, Result, ResultKind, Results
+from redpaxos.protocol.values import CloseSession, OpenSession
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.leaders import leads
 from redpaxos.rpc.sessions import PendingOperation

@@ -5,9 +5,9 @@ from functools import partial
 import pytest
 
 from redpaxos.errors import NotDoneError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.reads import Answer, Read
-from redpaxos.paxos.messages.wire import (
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.reads import Answer, Read
+from redpaxos.protocol.messages.wire import (
     TOO_MANY_KEPT_RESULTS,
     Call,
     LogPage,
@@ -17,9 +17,9 @@ from redpaxos.paxos.messages.wire import (
     Results,
     Submit,
 )
-from redpaxos.paxos.requests.read_responses import fitted
-from redpaxos.paxos.settings import CALL_SETTINGS
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.settings import CALL_SETTINGS
+from redpaxos.protocol.values import Command
+from redpaxos.replica.requests.read_responses import fitted
 from redpaxos.rpc.sessions import PendingOperation
 from tests.rpc.rig import SEARCH, Rig
 from tests.rpc.session_rig import DONE, NOT_DONE, SESSION, UNKNOWN, actions_in, idle, numbers_in, opened

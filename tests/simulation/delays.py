@@ -22,11 +22,11 @@ from itertools import permutations
 from random import Random
 
 from redpaxos.errors import IdCancelledError, IdWaitingError, NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.log import Delay
-from redpaxos.paxos.published.channels import PROPOSE, reply_channel
-from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.log import Delay
+from redpaxos.protocol.published.channels import PROPOSE, reply_channel
+from redpaxos.protocol.settings import Settings
+from redpaxos.protocol.values import Command
 from redpaxos.rpc.commands import to_decision
 from redpaxos.rpc.delays import ask
 from redpaxos.rpc.refusals import public_type

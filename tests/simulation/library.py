@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from redpaxos.client import Client
 from redpaxos.errors import LockLostError, RedpaxosError
 from redpaxos.kv import Delete, Put
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import Call, Submit, SubmitMerged
-from redpaxos.paxos.values import Operations
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.wire import Call, Submit, SubmitMerged
+from redpaxos.protocol.values import Operations
 from redpaxos.simulation.clients.client import report_failure
 from redpaxos.simulation.runs.simulation import LINEARIZABILITY, Result, Simulation
 from redpaxos.simulation.scenarios.fault_kinds import EMPTIED

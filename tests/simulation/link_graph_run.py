@@ -14,10 +14,10 @@ from random import Random
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, Put, encode
-from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.keys import KEY_VALUE, Get, Put, encode
+from redpaxos.protocol.messages.wire import OutcomeKind
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.plan import ClientPlan, LinkPlan, NodePlan, Plan, Request

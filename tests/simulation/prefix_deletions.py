@@ -1,6 +1,6 @@
 """Tell whether a simulation's plan deletes a key prefix."""
 
-from redpaxos.paxos.machines.kv.messages import Delete, encode
+from redpaxos.protocol.messages.keys import Delete, encode
 from redpaxos.simulation.scenarios.plan import Plan
 
 

@@ -11,9 +11,9 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.slots.forms import Form, form_by_header
-from redpaxos.paxos.storage.records import Learned, Purged, Record, Repaired, Truncated
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.slots.forms import Form, form_by_header
+from redpaxos.protocol.store.records import Learned, Purged, Record, Repaired, Truncated
 from redpaxos.simulation.runs.simulation import Result, Simulation
 from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, PartPlan, Plan, Request

@@ -21,15 +21,15 @@ from msgspec.structs import replace
 from redpaxos.admin.backup import file, restore
 from redpaxos.client import Client
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RedpaxosError, RejectedError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE
-from redpaxos.paxos.messages.backups import LoadLog
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import Accept, Call, SubmitAppend, SubmitMerged
-from redpaxos.paxos.slots.batch import commands_in, decode_batch
-from redpaxos.paxos.slots.placeholders import trimmed_value
-from redpaxos.paxos.storage.formats import RELEASE
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.backups import LoadLog
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.keys import KEY_VALUE
+from redpaxos.protocol.messages.wire import Accept, Call, SubmitAppend, SubmitMerged
+from redpaxos.protocol.slots.batch import commands_in, decode_batch
+from redpaxos.protocol.slots.placeholders import trimmed_value
+from redpaxos.protocol.store.formats import RELEASE
+from redpaxos.protocol.values import Command
 from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER, LinkPlan, NodePlan, Plan
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.forgetting import truncating

@@ -4,9 +4,9 @@ import pytest
 from msgspec import Raw
 from msgspec.structs import replace
 
-from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.groups import decree_group
-from redpaxos.paxos.values import Append, Entry, Part
+from redpaxos.protocol.ballot import ZERO
+from redpaxos.protocol.groups import decree_group
+from redpaxos.protocol.values import Append, Entry, Part
 from redpaxos.simulation.checkers.answers import Answer, AnswerHistory, Proposal, is_settled, wrong_answers
 
 ENTRIES = [Entry(1, 0, ZERO, "", b"1", stream="s", version=1), Entry(2, 1, ZERO, "a", b"2", stream="s", version=2)]

@@ -4,10 +4,10 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
-from redpaxos.paxos.effects import NOTHING
-from redpaxos.paxos.ephemeral import is_ephemeral
-from redpaxos.paxos.requests.commands import CommandHandler
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.effects import NOTHING
+from redpaxos.protocol.ephemeral import is_ephemeral
+from redpaxos.protocol.settings import Settings
+from redpaxos.replica.requests.commands import CommandHandler
 from redpaxos.simulation.clients import client
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, NodePlan, Plan, Request

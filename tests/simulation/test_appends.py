@@ -7,7 +7,7 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.runs.simulation import Simulation, run
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, Plan
 from redpaxos.simulation.scenarios.swarm import draw

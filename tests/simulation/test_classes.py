@@ -7,9 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.machine import read
-from redpaxos.paxos.effects import NOTHING
-from redpaxos.paxos.releases import CHANGES_RELEASE
-from redpaxos.paxos.requests.classes import ClassQueue
+from redpaxos.protocol.effects import NOTHING
+from redpaxos.protocol.releases import CHANGES_RELEASE
+from redpaxos.replica.requests.classes import ClassQueue
 from redpaxos.simulation import Simulate
 from redpaxos.simulation.scenarios.plan import Fault, NodePlan, OldLog, Plan
 from redpaxos.simulation.scenarios.targeted.stale_stores import QUICK

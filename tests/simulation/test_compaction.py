@@ -5,15 +5,15 @@ from unittest.mock import patch
 
 import pytest
 
-from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.machines.kv.store import KeyValue
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.limits import overridden
 from redpaxos.simulation.scenarios.swarm import draw
 from tests.simulation.prefix_deletions import deletes_a_prefix
 
 EAGER_COMPACTION = (
-    ("redpaxos.paxos.replica.compaction", "_LOST_BYTES", 1),
-    ("redpaxos.paxos.replica.compaction", "_WAIT_MILLISECONDS", 0),
+    ("redpaxos.replica.execution.compaction", "_LOST_BYTES", 1),
+    ("redpaxos.replica.execution.compaction", "_WAIT_MILLISECONDS", 0),
 )
 
 

@@ -1,6 +1,6 @@
 """The log end reported to a client equals the length of the log, even during a failover."""
 
-from redpaxos.paxos.messages.wire import OutcomeKind
+from redpaxos.protocol.messages.wire import OutcomeKind
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
 from tests.verification.mutations.catalogue.all import BY_NAME

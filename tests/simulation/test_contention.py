@@ -5,8 +5,8 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.kv.messages import Claimed
-from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.protocol.messages.keys import Claimed
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.targeted.contention import contending
 from tests.recipes.simulation import plain_plan

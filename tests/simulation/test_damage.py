@@ -5,9 +5,9 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.errors import LogDiffersError
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.errors import LogDiffersError
+from redpaxos.protocol.messages.keys import KEY_VALUE, Put, encode
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.runs.simulation import Simulation, run
 from redpaxos.simulation.scenarios.fault_kinds import (
     KEY_FLIPPED,

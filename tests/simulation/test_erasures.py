@@ -5,10 +5,10 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.effects import NOTHING
-from redpaxos.paxos.replica.truncation import Truncation
-from redpaxos.paxos.scrub.damaged_leader import DamagedLeader
-from redpaxos.paxos.scrub.repair import Repair
+from redpaxos.protocol.effects import NOTHING
+from redpaxos.replica.execution.truncation import Truncation
+from redpaxos.replica.scrub.damaged_leader import DamagedLeader
+from redpaxos.replica.scrub.repair import Repair
 from redpaxos.simulation.scenarios.fault_kinds import REMOVED, REPLACED, ROW_REPAIRED
 from tests.simulation.directed.erasures import damage_after_an_interrupted_wipe, row_of_the_only_learner
 from tests.simulation.erasures.plans import KINDS, plan_with_erasures

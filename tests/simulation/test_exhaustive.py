@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from redpaxos.paxos.consensus.decree_proposer import DecreeProposer, DecreeProposerMessage
-from redpaxos.paxos.effects import Effects
+from redpaxos.protocol.effects import Effects
 from tests.simulation.exhaustive.actors import Actors
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.network import Network, System
@@ -163,7 +163,7 @@ class CountsForever(DecreeProposer):
 
 
 def test_a_role_with_an_endless_counter_is_an_error(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.assembly.DecreeProposer", CountsForever)
+    monkeypatch.setattr("redpaxos.replica.assembly.DecreeProposer", CountsForever)
     with pytest.raises(EndlessError, match="proposer p1: 100 events without any effect"):
         search(DECREE)
 

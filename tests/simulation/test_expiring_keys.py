@@ -4,7 +4,7 @@ from random import Random
 
 import pytest
 
-from redpaxos.paxos.releases import FIRST_RELEASE
+from redpaxos.protocol.releases import FIRST_RELEASE
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import expiring, keeping

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from redpaxos.event_loop.cycles.cycle import EventLoop
-from redpaxos.paxos.room import RESERVE_BYTES
+from redpaxos.protocol.room import RESERVE_BYTES
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.swarm import draw
 from redpaxos.simulation.scenarios.targeted.forgetting import forgetting

@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.paxos.requests.anonymous_copies import AnonymousCopies
+from redpaxos.replica.requests.anonymous_copies import AnonymousCopies
 from redpaxos.simulation.scenarios.targeted.handovers import draw_handovers
 from tests.simulation.handovers import has_handed_over, run_handover
 

@@ -8,18 +8,18 @@ from unittest.mock import patch
 
 import pytest
 
-from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.machines.kv.store import KeyValue
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.limits import overridden
 from redpaxos.simulation.scenarios.swarm import draw
 from tests.simulation.prefix_deletions import deletes_a_prefix
 
 SLOW_FREEING = (
-    ("redpaxos.paxos.machines.kv.items", "_AT_ONCE_COUNT", 0),
-    ("redpaxos.paxos.machines.kv.items", "_PER_PUT_COUNT", 0),
-    ("redpaxos.paxos.replica.replica", "_SLICE_COUNT", 1),
-    ("redpaxos.paxos.replica.replica", "_SLICE_PAUSE_SECONDS", 0.1),
-    ("redpaxos.paxos.replica.snapshots", "SNAPSHOT_LEFTOVER_COUNT", 1),
+    ("redpaxos.machines.kv.items", "_AT_ONCE_COUNT", 0),
+    ("redpaxos.machines.kv.items", "_PER_PUT_COUNT", 0),
+    ("redpaxos.replica.execution.replica", "_SLICE_COUNT", 1),
+    ("redpaxos.replica.execution.replica", "_SLICE_PAUSE_SECONDS", 0.1),
+    ("redpaxos.replica.execution.snapshots", "SNAPSHOT_LEFTOVER_COUNT", 1),
 )
 
 

@@ -6,12 +6,12 @@ more of these.
 
 import pytest
 
-from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.effects import Effects, StartTimer, sending
 from redpaxos.paxos.election.candidate import Candidate, CandidateMessage, InOffice
 from redpaxos.paxos.election.responder import ElectionResponder, ElectionResponderMessage
-from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StepDown
-from redpaxos.paxos.messages.wire import Probe, ProbeReply
+from redpaxos.protocol.ballot import ZERO
+from redpaxos.protocol.effects import Effects, StartTimer, sending
+from redpaxos.protocol.messages.local import HEARTBEAT, Expired, StepDown
+from redpaxos.protocol.messages.wire import Probe, ProbeReply
 from tests.simulation.link_graph_run import (
     GraphRun,
     Pair,
@@ -114,14 +114,14 @@ class Credulous(ElectionResponder):
 
 
 def test_a_leader_that_never_resigns_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.assembly.Candidate", Stubborn)
+    monkeypatch.setattr("redpaxos.replica.assembly.Candidate", Stubborn)
     run, leader, (hub, *rest) = settled(5, 0)
     pairs: list[Pair] = [(hub, name) for name in rest]
     assert "nothing was chosen within" in run.judge(kept(5, (hub, leader), *pairs)).fault
 
 
 def test_an_acceptor_that_always_reports_a_leader_is_found(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("redpaxos.paxos.assembly.ElectionResponder", Credulous)
+    monkeypatch.setattr("redpaxos.replica.assembly.ElectionResponder", Credulous)
     assert len(faults_under(3, [frozenset()])) == 2
 
 

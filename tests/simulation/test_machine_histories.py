@@ -1,11 +1,11 @@
 """Check the responses of state machines: with the log, as histories of each key, and by their revisions."""
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, KeyValueCommand, KeyValueQuestion, Put, encode
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.values import Action, OpenSession, Operations
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.keys import KEY_VALUE, Get, KeyValueCommand, KeyValueQuestion, Put, encode
+from redpaxos.protocol.messages.wire import OutcomeKind
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.values import Action, OpenSession, Operations
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.machine_histories import (
     store_history,

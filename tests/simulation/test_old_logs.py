@@ -9,9 +9,9 @@ from random import Random
 
 import pytest
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.stale_stores import StaleStoreGuard
 from redpaxos.paxos.rollback_detection.own_store import OwnStore
+from redpaxos.protocol.ballot import Ballot
 from redpaxos.simulation.checkers.invariants import Violation
 from redpaxos.simulation.runs.simulation import Result, run
 from redpaxos.simulation.scenarios.plan import Plan

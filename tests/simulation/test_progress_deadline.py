@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import ROW_FLIPPED, ROW_REPAIRED, STOPPED_BY_DAMAGE
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
@@ -25,7 +25,7 @@ PLAN = Plan(
     is_admitted=True,
     is_founded=True,
 )
-NO_TAKEOVER = ("redpaxos.paxos.scrub.damaged_leader", "_WAIT_FACTOR", 1000)
+NO_TAKEOVER = ("redpaxos.replica.scrub.damaged_leader", "_WAIT_FACTOR", 1000)
 
 
 def test_the_restarted_node_takes_over_before_the_leader_gives_up():
@@ -44,6 +44,6 @@ def test_the_deadline_counts_from_the_stop_of_a_node_that_cannot_repair_a_row():
 
 def test_a_node_that_never_gives_up_is_a_stall():
     result = run(
-        plan=replace(PLAN, limits=(NO_TAKEOVER, ("redpaxos.paxos.scrub.repair", "FAILED_ATTEMPT_COUNT", 1000)))
+        plan=replace(PLAN, limits=(NO_TAKEOVER, ("redpaxos.replica.scrub.repair", "FAILED_ATTEMPT_COUNT", 1000)))
     )
     assert result.violation.invariant == "progress"

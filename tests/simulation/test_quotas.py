@@ -4,7 +4,7 @@ from itertools import islice
 
 import pytest
 
-from redpaxos.paxos.machines.kv.quota import Quota
+from redpaxos.machines.kv.quota import Quota
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.swarm import draw
 from tests.verification.mutations.catalogue.all import BY_NAME
@@ -36,7 +36,7 @@ def test_the_simulator_finds_puts_that_exceed_the_quota():
 
 @pytest.mark.slow
 def test_records_that_their_limit_rejects_break_no_promise(monkeypatch):
-    monkeypatch.setattr("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 300)
+    monkeypatch.setattr("redpaxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 300)
     decisions = []
     admits = Quota.admits_records
     monkeypatch.setattr(Quota, "admits_records", lambda *given: decisions.append(admits(*given)) or decisions[-1])

@@ -4,7 +4,7 @@ from collections import Counter
 
 import pytest
 
-from redpaxos.paxos.storage.records import Truncated
+from redpaxos.protocol.store.records import Truncated
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.fault_kinds import BEFORE
 from redpaxos.simulation.world.disks import Disk

@@ -5,8 +5,8 @@ from random import Random
 
 import pytest
 
-from redpaxos.paxos.releases import OLDEST_RELEASE
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.releases import OLDEST_RELEASE
+from redpaxos.protocol.store.formats import RELEASE
 from redpaxos.simulation.checkers.invariants import OLD_BALLOT
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.swarm import draw_any

@@ -7,9 +7,9 @@ from functools import partial
 import pytest
 
 from redpaxos.client import Client
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Range, decode_result, encode
-from redpaxos.paxos.settings import CALL_SETTINGS
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.keys import KEY_VALUE, Range, decode_result, encode
+from redpaxos.protocol.settings import CALL_SETTINGS
 from redpaxos.rpc import thread as client_thread
 from redpaxos.simulation.scenarios.plan import CLUSTER, NodePlan, Plan
 from tests.recipes.invariants import Interrupt

@@ -5,8 +5,8 @@ from collections import Counter
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import Accepted
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.wire import Accepted
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import (
     AFTER,

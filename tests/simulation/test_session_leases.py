@@ -1,8 +1,8 @@
 """The lease checker finds sessions that expire earlier than promised."""
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.wire import Call, Result, ResultKind
-from redpaxos.paxos.values import Batch, ExpireSession, OpenSession, Operations
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.wire import Call, Result, ResultKind
+from redpaxos.protocol.values import Batch, ExpireSession, OpenSession, Operations
 from redpaxos.simulation.checkers.leases import LeaseChecker
 from redpaxos.simulation.checkers.reference_replica import ReferenceReplica
 

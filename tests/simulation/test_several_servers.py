@@ -4,7 +4,7 @@ from itertools import product
 
 import pytest
 
-from redpaxos.paxos.groups import LOG
+from redpaxos.protocol.groups import LOG
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.fault_kinds import ONE_CUT_OFF, OUTAGES
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request

@@ -2,8 +2,8 @@
 
 import pytest
 
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, Put, encode
-from redpaxos.paxos.messages.wire import OutcomeKind
+from redpaxos.protocol.messages.keys import KEY_VALUE, Get, Put, encode
+from redpaxos.protocol.messages.wire import OutcomeKind
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.plan import ClientPlan, LinkPlan, NodePlan, Plan, Request
 

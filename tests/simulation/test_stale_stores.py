@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.paxos.rollback_detection.witness import Witness
-from redpaxos.paxos.storage.records import Mark
+from redpaxos.protocol.store.records import Mark
 from redpaxos.simulation.runs.simulation import run
 from redpaxos.simulation.scenarios.fault_kinds import CLONED, EMPTIED, REVERTED, SECOND_BOOTSTRAP
 from redpaxos.simulation.scenarios.plan import Fault

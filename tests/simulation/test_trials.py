@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 from redpaxos.simulation.runs.trials import Simulate, TrialError
 from tests.simulation.machines import Sum
 

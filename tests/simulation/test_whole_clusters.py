@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 from msgspec import json
 
-from redpaxos.paxos.quorum import majority
-from redpaxos.paxos.releases import OLDEST_RELEASE
+from redpaxos.protocol.quorum import majority
+from redpaxos.protocol.releases import OLDEST_RELEASE
 from redpaxos.simulation.runs.campaign import SEEDS_PER_PART, Campaign, Totals, core_count
 from redpaxos.simulation.runs.rounds import draw_rounds
 from redpaxos.simulation.runs.simulation import run

@@ -13,9 +13,9 @@ from statistics import median_low
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.wire import OutcomeKind
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.checkers.entry_times import ENTRY_TIMES, TOLERANCE_SECONDS, proposed_times
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.fault_kinds import WALL_CLOCK_SET

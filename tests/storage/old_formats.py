@@ -9,8 +9,8 @@ from pathlib import Path
 
 import msgspec
 
-from redpaxos.paxos.releases import ROWID_RELEASE, STORE_CHECK_RELEASE
-from redpaxos.paxos.storage.formats import is_journaled, store_format
+from redpaxos.protocol.releases import ROWID_RELEASE, STORE_CHECK_RELEASE
+from redpaxos.protocol.store.formats import is_journaled, store_format
 from redpaxos.storage import schema
 from redpaxos.storage.migration import tables_of
 from redpaxos.storage.totals import as_text, parse

@@ -7,11 +7,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.releases import ID_FILES_RELEASE, OLDEST_RELEASE, ROWID_RELEASE, SLOT_IDS_RELEASE
-from redpaxos.paxos.storage.damage import Damage
-from redpaxos.paxos.storage.formats import KNOWN_RELEASES, release_of_store
-from redpaxos.paxos.storage.records import Horizon, Removed, Truncated
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.releases import ID_FILES_RELEASE, OLDEST_RELEASE, ROWID_RELEASE, SLOT_IDS_RELEASE
+from redpaxos.protocol.store.damage import Damage
+from redpaxos.protocol.store.formats import KNOWN_RELEASES, release_of_store
+from redpaxos.protocol.store.records import Horizon, Removed, Truncated
 from redpaxos.simulation.world.store_patches import SynchronousExecutor
 from redpaxos.storage import id_index, migration, opening
 from redpaxos.storage.base import StoreDamagedError, StoreMismatchError

@@ -7,7 +7,7 @@ from redpaxos.client.entries import Entry
 from redpaxos.client.lookup import Lookup
 from redpaxos.consumers import ConsumerStatus
 from redpaxos.decisions import Decision
-from redpaxos.paxos.ballot import Ballot
+from redpaxos.protocol.ballot import Ballot
 from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.tracing.events import ProtocolEvent
 

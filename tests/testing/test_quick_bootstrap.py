@@ -8,11 +8,11 @@ import pytest
 from redpaxos.actors import Acceptor, Learner, Network, Proposer, memory_network
 from redpaxos.node import NodeConfig, quick_bootstrap
 from redpaxos.node.node import expire_timer
-from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.election.candidate import FIRST_ELECTION, Candidate
 from redpaxos.paxos.membership import admission
-from redpaxos.paxos.messages.local import HEARTBEAT, Begin
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.effects import NOTHING
+from redpaxos.protocol.messages.local import HEARTBEAT, Begin
+from redpaxos.protocol.settings import Settings
 from redpaxos.testing import LocalCluster
 from redpaxos.transport.open import open_transport
 

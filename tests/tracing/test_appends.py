@@ -2,10 +2,10 @@
 
 import pytest
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.wire import Accept, Outcome, OutcomeKind, SubmitAppend
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.values import Append, Command, Entry
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.wire import Accept, Outcome, OutcomeKind, SubmitAppend
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.values import Append, Command, Entry
 from redpaxos.tracing.ladder import describe
 
 BALLOT = Ballot(1, "n1")

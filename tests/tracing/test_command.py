@@ -11,9 +11,9 @@ from click.testing import CliRunner
 
 from redpaxos.channels.names import Channels
 from redpaxos.cli import cli
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
-from redpaxos.paxos.messages.wire import Prepare
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.codec import Codec, Envelope, GroupMessage
+from redpaxos.protocol.messages.wire import Prepare
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.command_line import DEADLINE_SECONDS, Output
 from tests.helpers.forks import Fork

@@ -8,14 +8,14 @@ from redpaxos.channels.names import OTHER_ACCEPTORS, Channels
 from redpaxos.classes.replicated import methods_of
 from redpaxos.cli.slot_printer import describe_operation
 from redpaxos.cli.trace_printer import Selection
-from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.machines.kv.messages import Put, encode
-from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
-from redpaxos.paxos.messages.repeats import SentOriginals
-from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise, Vote
-from redpaxos.paxos.releases import OLDEST_RELEASE
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.values import Command, Operations
+from redpaxos.protocol.ballot import END_SLOT, Ballot
+from redpaxos.protocol.messages.codec import Codec, Envelope, GroupMessage
+from redpaxos.protocol.messages.keys import Put, encode
+from redpaxos.protocol.messages.repeats import SentOriginals
+from redpaxos.protocol.messages.wire import Accept, Accepted, Decided, Echo, Heartbeat, Nack, Prepare, Promise, Vote
+from redpaxos.protocol.releases import OLDEST_RELEASE
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.values import Command, Operations
 from redpaxos.tracing import listener as listening
 from redpaxos.tracing.decoder import EventDecoder
 from redpaxos.tracing.events import draw_events

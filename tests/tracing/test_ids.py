@@ -2,11 +2,11 @@
 
 from redpaxos.channels.names import Channels
 from redpaxos.cli.trace_printer import IdFilter
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
-from redpaxos.paxos.messages.wire import Accept, Accepted, Decided, Nack
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.values import Append, Command
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.codec import Codec, Envelope, GroupMessage
+from redpaxos.protocol.messages.wire import Accept, Accepted, Decided, Nack
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.values import Append, Command
 from redpaxos.tracing.decoder import EventDecoder
 
 BALLOT = Ballot(1, "n1")

@@ -5,7 +5,7 @@ from itertools import count, permutations
 import pytest
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, Channels
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
+from redpaxos.protocol.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
 from redpaxos.transport.paths import AVOID_SECONDS, FORGET_SECONDS, PROBE_SECONDS, SUSPICION_SECONDS, Paths
 from redpaxos.transport.relays import COPY_SECONDS, Relays
 

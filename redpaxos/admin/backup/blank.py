@@ -5,8 +5,8 @@ from redpaxos.admin.backup.source import Source
 from redpaxos.client import Client
 from redpaxos.consumers import advice
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX, DELAY_PREFIX, RECORD_PREFIX
-from redpaxos.paxos.machines.kv.stored_consumers import consumers_in
+from redpaxos.machines.kv.hidden import CONSUMER_PREFIX, DELAY_PREFIX, RECORD_PREFIX
+from redpaxos.machines.kv.stored_consumers import consumers_in
 
 
 def require_blank(client: Client, cluster: Source, header: Header, timeout: float) -> None:

@@ -6,8 +6,8 @@ of a restored cluster can be far behind the ids that this cluster issued a momen
 
 from redpaxos.admin.backup.file import Backup, KeyRecord
 from redpaxos.errors import RejectedError
-from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
-from redpaxos.paxos.machines.kv.store import IDS_KEY
+from redpaxos.machines.kv.hidden import RECORD_PREFIX
+from redpaxos.machines.kv.store import IDS_KEY
 
 
 def check_id_bound(ids_above: object, backup: Backup, default_bound: int) -> None:

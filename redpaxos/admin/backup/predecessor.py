@@ -15,7 +15,7 @@ from redpaxos.admin.backup.file import INCREMENTAL_FORMAT, Header, read_header, 
 from redpaxos.admin.backup.folder import TIME_FORMAT, Listing, time_in
 from redpaxos.admin.backup.state import State
 from redpaxos.errors import NotDoneError, RejectedError
-from redpaxos.paxos.releases import STREAM_RELEASE
+from redpaxos.protocol.releases import STREAM_RELEASE
 
 
 class NoPredecessorError(Exception):

@@ -14,8 +14,8 @@ from redpaxos.admin.members.waiting import waiting_stores
 from redpaxos.admin.report import read_reports
 from redpaxos.client import Client, thread_of
 from redpaxos.errors import NotDoneError, OutcomeUnknownError, RejectedError
-from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.members import Membership
+from redpaxos.protocol.errors import ConfigurationError
+from redpaxos.protocol.members import Membership
 
 _PAUSE_SECONDS = 0.1
 _STATUS_SECONDS = 0.5

@@ -23,8 +23,8 @@ from redpaxos.cli.demo.stage import CLUSTER, NODES, DemoError, Stage
 from redpaxos.cli.output import ballot_text
 from redpaxos.client import Client
 from redpaxos.client.entries import as_stored
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.published.announcements import chosen_text
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.published.announcements import chosen_text
 from redpaxos.transport.open import open_transport
 
 _DEADLINE_SECONDS = 60.0

@@ -7,10 +7,10 @@ from itertools import islice
 
 import msgspec
 
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Straggler
-from redpaxos.paxos.machines.kv.messages import DECODING_ERRORS
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.kv.stored_consumers import StoredConsumer
+from redpaxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Straggler
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.machines.kv.stored_consumers import StoredConsumer
+from redpaxos.protocol.messages.keys import DECODING_ERRORS
 from redpaxos.storage.base import Storage
 
 _SAMPLE_COUNT = 500

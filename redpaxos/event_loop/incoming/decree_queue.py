@@ -2,9 +2,9 @@
 
 from collections import OrderedDict
 
-from redpaxos.paxos.messages.local import JsonRequest
-from redpaxos.paxos.messages.wire import Query, Submit
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.messages.local import JsonRequest
+from redpaxos.protocol.messages.wire import Query, Submit
+from redpaxos.protocol.values import Command
 
 # The maximum number of requests in a queue.
 _WAITING_DECREE_COUNT = 10_000

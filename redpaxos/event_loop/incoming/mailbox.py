@@ -20,7 +20,7 @@ from typing import Any, Protocol
 
 from msgspec import Struct
 
-from redpaxos.paxos.messages.local import LocalMessage
+from redpaxos.protocol.messages.local import LocalMessage
 from redpaxos.transport.base import OPEN_FILES_ADVICE, Deliver, TransportError
 
 # The results of wait().

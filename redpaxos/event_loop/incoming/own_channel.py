@@ -10,7 +10,7 @@ from functools import partial
 
 from redpaxos.channels.names import Channels
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import StartTimer
+from redpaxos.protocol.effects import StartTimer
 from redpaxos.transport.base import Deliver
 
 OWN_CHANNEL = "own channel"

@@ -17,10 +17,10 @@ from redpaxos.channels.request_lines import (
     log_request,
 )
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import Announcement, Send
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Executed, JsonCommands, JsonRequest, LocalMessage, Message, Refused
-from redpaxos.paxos.messages.wire import (
+from redpaxos.protocol.effects import Announcement, Send
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import Executed, JsonCommands, JsonRequest, LocalMessage, Message, Refused
+from redpaxos.protocol.messages.wire import (
     Appended,
     Call,
     CallDeclined,
@@ -29,8 +29,8 @@ from redpaxos.paxos.messages.wire import (
     Results,
     Submission,
 )
-from redpaxos.paxos.published.announcements import refusal_of
-from redpaxos.paxos.published.channels import CHOSEN, REJECTED
+from redpaxos.protocol.published.announcements import refusal_of
+from redpaxos.protocol.published.channels import CHOSEN, REJECTED
 
 # How often a request that is still waiting is logged again.
 _REMINDER_MILLISECONDS = 1000

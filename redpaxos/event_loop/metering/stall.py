@@ -4,9 +4,9 @@ The measure is the leader's heartbeats, so it costs a proposal nothing, and a pa
 leader resigns unless a quorum answers its heartbeats, so a long wait means that a quorum responds but does not vote.
 """
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.log_proposer import LogProposer
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.settings import Settings
 
 
 class StallWatch:

@@ -3,9 +3,9 @@
 from msgspec import Struct
 
 from redpaxos.channels.names import CLIENT_PREFIX, LEARNER_SUFFIX, OTHER_ACCEPTORS, Channels
-from redpaxos.paxos.effects import ACCEPTORS, BROADCAST_TARGETS, THRIFTY_SUFFIX
-from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed
-from redpaxos.paxos.messages.wire import Accept, Accepted, Echo, Nack, ProbeReply, Promise, VotesPage
+from redpaxos.protocol.effects import ACCEPTORS, BROADCAST_TARGETS, THRIFTY_SUFFIX
+from redpaxos.protocol.messages.reads import ConfirmLeader, LeaderConfirmed
+from redpaxos.protocol.messages.wire import Accept, Accepted, Echo, Nack, ProbeReply, Promise, VotesPage
 
 # An acceptor's responses. They go only to a node's proposer or learner, and do not wake that node's acceptor.
 _ANSWERS = frozenset((Promise, Accepted, Nack, Echo, ProbeReply, VotesPage, LeaderConfirmed))

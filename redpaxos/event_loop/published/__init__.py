@@ -2,5 +2,5 @@
 
 queue    holds the payloads until the event loop has time for them
 startup  leaves them there while the proposer starts
-intake   parses them (paxos/published/), and passes them to the roles
+intake   parses them (protocol/published/), and passes them to the roles
 """

@@ -17,7 +17,7 @@ from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.patterns import Glob
 from redpaxos.gateway.refusals import RefusalError
 from redpaxos.kv import Append, Delete, Expiring, Put, Range, Transaction, Written, appended_key
-from redpaxos.paxos.machines.kv.messages import PAGE_COUNT
+from redpaxos.protocol.messages.keys import PAGE_COUNT
 from redpaxos.rpc.kv_messages import expect
 from redpaxos.rpc.refusals import OverQuotaError
 

@@ -14,7 +14,7 @@ from redpaxos.gateway.data.names import MESSAGES
 from redpaxos.gateway.data.store import LoopStore
 from redpaxos.gateway.patterns import Glob
 from redpaxos.kv import Range
-from redpaxos.paxos.machines.kv.messages import Changes
+from redpaxos.protocol.messages.keys import Changes
 
 _log = logging.getLogger("redpaxos.gateway")
 

@@ -12,7 +12,7 @@ from redpaxos.client import Client
 from redpaxos.errors import OutcomeUnknownError
 from redpaxos.gateway.data.caller import Caller
 from redpaxos.gateway.data.store import LoopStore
-from redpaxos.paxos.machines.kv.messages import KeyValueCommand, KeyValueResult
+from redpaxos.protocol.messages.keys import KeyValueCommand, KeyValueResult
 
 
 class OrderedStore(LoopStore):

@@ -5,7 +5,7 @@ import logging
 import ssl
 from collections.abc import Callable
 
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 from redpaxos.support.text import read_file
 
 _log = logging.getLogger("redpaxos.gateway")

@@ -9,16 +9,16 @@ The acceptors of a forgotten decree promise the ballot FORGOTTEN, and so reject 
 
 from typing import get_args
 
-from redpaxos.paxos.ballot import FORGOTTEN, ZERO, Ballot
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
 from redpaxos.paxos.consensus.proposal_queue import DecreeProposals
 from redpaxos.paxos.consensus.proposer import RETRY, PhaseMessage, Proposer
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
 from redpaxos.paxos.consensus.stale_stores import ignore_conflicting_minority
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import NOTHING, CancelTimer, Effects, StartTimer, sending_local
-from redpaxos.paxos.groups import decides_members
-from redpaxos.paxos.messages.local import (
+from redpaxos.protocol.ballot import FORGOTTEN, ZERO, Ballot
+from redpaxos.protocol.effects import NOTHING, CancelTimer, Effects, StartTimer, sending_local
+from redpaxos.protocol.groups import decides_members
+from redpaxos.protocol.messages.local import (
     Chosen,
     Elected,
     Expired,
@@ -29,12 +29,12 @@ from redpaxos.paxos.messages.local import (
     Withdraw,
     Withdrawn,
 )
-from redpaxos.paxos.messages.wire import Promise
-from redpaxos.paxos.retry import backoff
-from redpaxos.paxos.settings import Settings, batch_limit
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import RoundUsed
+from redpaxos.protocol.messages.wire import Promise
+from redpaxos.protocol.retry import backoff
+from redpaxos.protocol.settings import Settings, batch_limit
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.store.reader import StoreReader
+from redpaxos.protocol.store.records import RoundUsed
 
 DecreeProposerMessage = PhaseMessage | Propose | FindDecision | Withdraw | Chosen | Forget | Expired
 

@@ -20,10 +20,10 @@ batches, and CPU use would be 1.7 times as high. While the owner is down or part
 once and then uses the leader. With a shorter wait, two nodes could preempt each other's decrees.
 """
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.groups import is_decree
-from redpaxos.paxos.members import first_ballot_owner
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.groups import is_decree
+from redpaxos.protocol.members import first_ballot_owner
 
 FIRST_ROUND = 0
 """Lower than the round of every campaign."""

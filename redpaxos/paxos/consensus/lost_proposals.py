@@ -9,12 +9,12 @@ from collections.abc import Callable, Collection
 
 from msgspec import Struct
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Leading, Phase
 from redpaxos.paxos.context import NUMBER_BITS, CycleTime
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, sending
-from redpaxos.paxos.messages.wire import Probe, ProbeReply
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, sending
+from redpaxos.protocol.messages.wire import Probe, ProbeReply
 
 # No incarnation uses this number for a request (NodeContext.asked).
 _PROBE_NUMBER = 0xFFFF_FFFF << NUMBER_BITS

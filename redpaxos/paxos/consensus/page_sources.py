@@ -1,6 +1,6 @@
 """Whom a learner that is behind asks next for the missing slots (catch_up.py)."""
 
-from redpaxos.paxos.effects import ACCEPTORS
+from redpaxos.protocol.effects import ACCEPTORS
 
 _NODES_AHEAD_COUNT = 8
 

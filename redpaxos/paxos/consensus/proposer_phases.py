@@ -7,14 +7,14 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
-from redpaxos.paxos.effects import ACCEPTORS, Effects, Send, Timer
-from redpaxos.paxos.messages.local import Proposed
-from redpaxos.paxos.messages.wire import Accept, Prepare, Promise, Vote
-from redpaxos.paxos.quorum import Quorum
-from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.slots.batch import encode_batch, in_pages
-from redpaxos.paxos.values import unpacked_size
+from redpaxos.protocol.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.protocol.effects import ACCEPTORS, Effects, Send, Timer
+from redpaxos.protocol.messages.local import Proposed
+from redpaxos.protocol.messages.wire import Accept, Prepare, Promise, Vote
+from redpaxos.protocol.quorum import Quorum
+from redpaxos.protocol.settings import Settings
+from redpaxos.protocol.slots.batch import encode_batch, in_pages
+from redpaxos.protocol.values import unpacked_size
 
 # The limits for one resend. At least one slot is always resent.
 _RESEND_SLOTS = 16

@@ -16,14 +16,14 @@ and informs later members.
 
 from collections.abc import Iterable, Sequence
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.first_ballots import FIRST_ROUND
 from redpaxos.paxos.consensus.proposer_phases import Leading, Phase, Preparing
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import NOTHING, Effects, sending
-from redpaxos.paxos.errors import InvariantViolation, StaleStoreError
-from redpaxos.paxos.messages.local import Chosen
-from redpaxos.paxos.messages.wire import Accept, Vote
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import NOTHING, Effects, sending
+from redpaxos.protocol.errors import InvariantViolation, StaleStoreError
+from redpaxos.protocol.messages.local import Chosen
+from redpaxos.protocol.messages.wire import Accept, Vote
 
 
 class StaleStoreGuard:

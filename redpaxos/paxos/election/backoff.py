@@ -4,7 +4,7 @@ With a fixed wait, no leader would ever be elected if the network or the disks w
 failed attempt doubles the wait, and fast replies shorten it again.
 """
 
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 
 _MAX_TIMEOUTS = 64
 

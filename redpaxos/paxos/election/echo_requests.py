@@ -14,7 +14,7 @@ that can take up to three more heartbeats, unless the follower votes first.
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.messages.wire import Echo, Heartbeat
+from redpaxos.protocol.messages.wire import Echo, Heartbeat
 
 
 class EchoRequests:

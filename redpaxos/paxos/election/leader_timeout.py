@@ -7,11 +7,11 @@ recorded time. So a leader is considered dead one timeout after its last message
 
 from typing import assert_never
 
-from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.context import CycleTime, NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer
-from redpaxos.paxos.messages.local import Begin, Expired, Following
-from redpaxos.paxos.messages.wire import Heartbeat, Probe
+from redpaxos.protocol.ballot import ZERO
+from redpaxos.protocol.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer
+from redpaxos.protocol.messages.local import Begin, Expired, Following
+from redpaxos.protocol.messages.wire import Heartbeat, Probe
 
 LEADER_TIMEOUT = "leader-heard"
 """The name of the timer for the leader timeout."""

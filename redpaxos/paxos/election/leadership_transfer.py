@@ -27,10 +27,11 @@ from typing import Protocol, assert_never, get_args
 
 from msgspec import Struct
 
-from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import (
+from redpaxos.paxos.election.class_support import ClassSupport
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.effects import (
     EVERYONE,
     NOTHING,
     PROPOSERS,
@@ -41,9 +42,8 @@ from redpaxos.paxos.effects import (
     sending,
     sending_local,
 )
-from redpaxos.paxos.election.class_support import ClassSupport
-from redpaxos.paxos.messages.leadership import AskReady, Leftovers, Ready, Resigned, TakeOver
-from redpaxos.paxos.messages.local import (
+from redpaxos.protocol.messages.leadership import AskReady, Leftovers, Ready, Resigned, TakeOver
+from redpaxos.protocol.messages.local import (
     HEARTBEAT,
     Deposed,
     Elected,
@@ -58,7 +58,7 @@ from redpaxos.paxos.messages.local import (
     SlotsAwaited,
     StepDown,
 )
-from redpaxos.paxos.messages.wire import OVERLOADED, LeadershipTransferred, OutcomeKind, TransferLeadership
+from redpaxos.protocol.messages.wire import OVERLOADED, LeadershipTransferred, OutcomeKind, TransferLeadership
 
 LeadershipTransferMessage = (
     TransferLeadership | PrepareToStop | HangChanged | Ready | NothingInFlight | Elected | Deposed | Following | Expired
@@ -73,7 +73,7 @@ _SEARCH_HEARTBEATS = 20
 
 
 class Copies(Protocol):
-    """The leader's copies of proposals without an id (paxos/requests/anonymous_copies.py)."""
+    """The leader's copies of proposals without an id (replica/requests/anonymous_copies.py)."""
 
     last_number: int
     last_checksum: int
@@ -83,7 +83,7 @@ class Copies(Protocol):
         ...
 
     def begin_drain(self) -> int:
-        """Have a bookmark published (paxos/requests/bookmarks.py), and return the number of the newest copy."""
+        """Have a bookmark published (replica/requests/bookmarks.py), and return the number of the newest copy."""
         ...
 
     def is_draining(self, number: int) -> bool:

@@ -6,15 +6,15 @@ promised. It tracks leaders only in memory, so after a restart it sees none unti
 
 from typing import assert_never, get_args
 
-from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.lost_proposals import is_loss_probe
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT, LeaderTimeout
-from redpaxos.paxos.messages.leadership import Resigned
-from redpaxos.paxos.messages.local import Expired
-from redpaxos.paxos.messages.wire import Accept, Echo, Heartbeat, Probe, ProbeReply
+from redpaxos.protocol.ballot import ZERO
+from redpaxos.protocol.effects import NOTHING, Effects, Send, StartTimer
+from redpaxos.protocol.messages.leadership import Resigned
+from redpaxos.protocol.messages.local import Expired
+from redpaxos.protocol.messages.wire import Accept, Echo, Heartbeat, Probe, ProbeReply
 
 ElectionResponderMessage = Heartbeat | Probe | Expired | Accept | Resigned
 

@@ -1,9 +1,9 @@
-"""Decide whether a leader has the disk space for new entries (paxos/room.py). Each `Echo` reports an acceptor's."""
+"""Decide whether a leader has the disk space for new entries (protocol/room.py). Each `Echo` reports an acceptor's."""
 
 from collections.abc import Set
 
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.messages.wire import Echo
+from redpaxos.protocol.messages.wire import Echo
 
 # A leader that is short lets new entries wait for this many heartbeats, in case another node takes over.
 _SUCCESSOR_HEARTBEATS = 20

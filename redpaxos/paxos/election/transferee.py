@@ -16,14 +16,14 @@ A *probe* requests any reply from the acceptors, to show that a quorum is reacha
 from collections.abc import Callable
 from typing import assert_never, get_args
 
-from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.context import NUMBER_BITS, NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, sending, sending_local
 from redpaxos.paxos.election.class_support import ClassSupport
-from redpaxos.paxos.hooks import Observing
-from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
-from redpaxos.paxos.messages.local import Chosen, HangChanged, JobDone, PrepareToStop, TakeLeadership
-from redpaxos.paxos.messages.wire import Heartbeat, Probe, ProbeReply
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.effects import ACCEPTORS, NOTHING, Effects, sending, sending_local
+from redpaxos.protocol.hooks import Observing
+from redpaxos.protocol.messages.leadership import AskReady, Ready, TakeOver
+from redpaxos.protocol.messages.local import Chosen, HangChanged, JobDone, PrepareToStop, TakeLeadership
+from redpaxos.protocol.messages.wire import Heartbeat, Probe, ProbeReply
 
 TransfereeMessage = AskReady | TakeOver | ProbeReply | Chosen | Heartbeat | PrepareToStop | HangChanged | JobDone
 

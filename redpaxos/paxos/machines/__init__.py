@@ -1,10 +1,4 @@
-"""Replicated state machines.
+"""What programs import to write a state machine. The machines themselves are in redpaxos/machines/.
 
-port        the interface that every machine implements
-class_port  the further interface of a replicated class, which redpaxos/classes/ implements
-checksums   detects corruption of the keys and classes in memory
-raised      represents a machine's exception as the result of a command
-loading     saves users' machines for a backup, and loads them into a new cluster
-standard    the machines that every node has
-kv/         the key-value store
+port  the interface that every machine implements
 """

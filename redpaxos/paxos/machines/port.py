@@ -14,9 +14,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Protocol, cast, runtime_checkable
 
-from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.machines.raised import Raised, is_fault_of_node
-from redpaxos.paxos.releases import RAISED_RELEASE
+from redpaxos.machines.raised import Raised, is_fault_of_node
+from redpaxos.protocol.errors import ConfigurationError
+from redpaxos.protocol.releases import RAISED_RELEASE
 
 LARGE_BYTES = 64 * 1024
 """A batch ends early once its results reach this size, so that they are sent before more are produced."""

@@ -5,11 +5,11 @@ Each function returns why the node must not start, or an empty string.
 
 from collections.abc import Mapping
 
-from redpaxos.paxos.errors import Diagnosis, Option, Remedy
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.members import Membership
 from redpaxos.paxos.membership.facts import StoreFacts
-from redpaxos.paxos.storage.reader import StoreReader
+from redpaxos.protocol.errors import Diagnosis, Option, Remedy
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.members import Membership
+from redpaxos.protocol.store.reader import StoreReader
 
 
 def objection_to_stores(node: str, stores: Mapping[str, StoreReader]) -> str:

@@ -16,15 +16,15 @@ name                  value    meaning
 /members              names    the first members
 /members-corrected/N  names    the first members, as they were corrected before the store took part
 /members/NUMBER       JSON     the members after a change
-/cluster-id           the id   the cluster's id (paxos/storage/cluster_id.py)
-/founder              empty    a node of release 4 or later created this log store (paxos/replica/upgrade.py)
+/cluster-id           the id   the cluster's id (protocol/store/cluster_id.py)
+/founder              empty    a node of release 4 or later created this log store (replica/execution/upgrade.py)
 /non-member/NODE/N    state    whether a wipe must expect this node (non_members.py)
-/release/NUMBER       empty    the cluster version is this release (paxos/storage/formats.py)
+/release/NUMBER       empty    the cluster version is this release (protocol/store/formats.py)
 """
 
-from redpaxos.paxos.members import Membership, decode_members, encode_members
-from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.storage.records import Mark, PeerStore
+from redpaxos.protocol.members import Membership, decode_members, encode_members
+from redpaxos.protocol.store.reader import StoreReader
+from redpaxos.protocol.store.records import Mark, PeerStore
 
 ADMITTED = "/admitted"
 ABSTAINS = "/abstains/"

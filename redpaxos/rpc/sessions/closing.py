@@ -7,11 +7,11 @@ responds to that keep-alive with EXPIRED. This module uses timers, because the l
 import logging
 from collections.abc import Callable, Iterable
 
-from redpaxos.paxos.effects import PROPOSERS
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.wire import Call, FindLeader, ResultKind, Results, WireMessage
-from redpaxos.paxos.retry import backoff
-from redpaxos.paxos.values import CloseSession, Operations
+from redpaxos.protocol.effects import PROPOSERS
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.wire import Call, FindLeader, ResultKind, Results, WireMessage
+from redpaxos.protocol.retry import backoff
+from redpaxos.protocol.values import CloseSession, Operations
 from redpaxos.rpc.connection import RESULTS, Connection
 from redpaxos.rpc.leaders import SEARCH_SECONDS, LeaderFinder
 from redpaxos.rpc.loop import cancel_timer

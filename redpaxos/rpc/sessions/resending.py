@@ -7,8 +7,8 @@ round. Rounds get longer while the leader is slow, and shorter while it responds
 from collections.abc import Callable, Iterable
 from typing import NamedTuple
 
-from redpaxos.paxos.retry import PROMPT_SECONDS, backoff
-from redpaxos.paxos.settings import CallSettings
+from redpaxos.protocol.retry import PROMPT_SECONDS, backoff
+from redpaxos.protocol.settings import CallSettings
 from redpaxos.rpc.loop import Loop, Timer, cancel_timer
 from redpaxos.rpc.sessions.unfinished import PendingOperation
 

@@ -14,8 +14,8 @@ from typing import Any
 
 from msgspec import Struct, field
 
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE
-from redpaxos.paxos.settings import CallSettings
+from redpaxos.protocol.messages.keys import KEY_VALUE
+from redpaxos.protocol.settings import CallSettings
 from redpaxos.rpc.futures import Reply
 from redpaxos.rpc.window import RequestFlow, SizeEstimate, Window
 

@@ -14,9 +14,9 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from msgspec import Raw, Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.headers import bare
-from redpaxos.paxos.values import Append, Entry
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.headers import bare
+from redpaxos.protocol.values import Append, Entry
 from redpaxos.simulation.checkers.facts import streams_of
 from redpaxos.simulation.world.trace import render
 

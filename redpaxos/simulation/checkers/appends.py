@@ -9,10 +9,10 @@ import re
 
 import msgspec
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.headers import bare, join
-from redpaxos.paxos.messages.wire import NO_PREDECESSOR, Outcome, OutcomeKind, SubmitAppend, SubmitMerged
-from redpaxos.paxos.values import ERASED, Append, Entry, LogCommand
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.headers import bare, join
+from redpaxos.protocol.messages.wire import NO_PREDECESSOR, Outcome, OutcomeKind, SubmitAppend, SubmitMerged
+from redpaxos.protocol.values import ERASED, Append, Entry, LogCommand
 from redpaxos.simulation.checkers.facts import Fail, Group, Refusal, as_append, streams_of
 from redpaxos.simulation.world.trace import render
 

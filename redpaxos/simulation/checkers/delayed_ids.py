@@ -4,9 +4,9 @@ from collections.abc import Iterable
 
 from msgspec.msgpack import decode
 
-from redpaxos.paxos.machines.kv.delays import Cancel, Hold, Step
-from redpaxos.paxos.releases import DELAYED_ID_RELEASE, FIRST_RELEASE
-from redpaxos.paxos.values import Action, Append, Operations
+from redpaxos.machines.kv.delays import Cancel, Hold, Step
+from redpaxos.protocol.releases import DELAYED_ID_RELEASE, FIRST_RELEASE
+from redpaxos.protocol.values import Action, Append, Operations
 
 
 class DelayedIds:

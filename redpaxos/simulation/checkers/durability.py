@@ -12,9 +12,9 @@ from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.quorum import Quorum
-from redpaxos.paxos.storage.records import Horizon, Learned, Record, Truncated
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.quorum import Quorum
+from redpaxos.protocol.store.records import Horizon, Learned, Record, Truncated
 from redpaxos.simulation.checkers.invariants import Invariants
 from redpaxos.simulation.scenarios.fault_kinds import (
     COPIES,
@@ -51,7 +51,7 @@ class _SyncedLog(Struct):
 
     end_slot: int = 0
     truncated_end: int = 0
-    # The replica can restore its state only if its log reaches this slot (paxos/replica/purge.py).
+    # The replica can restore its state only if its log reaches this slot (replica/execution/purge.py).
     numbered_end: int = 0
 
 

@@ -3,10 +3,10 @@
 from collections.abc import Iterator, Mapping
 from statistics import median_low
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import Accept
-from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.wire import Accept
+from redpaxos.protocol.slots.batch import decode_batch
 from redpaxos.simulation.checkers.facts import Fail
 from redpaxos.simulation.world.clocks import START_UNIX_MILLISECONDS
 from redpaxos.simulation.world.node import SimulatedNode

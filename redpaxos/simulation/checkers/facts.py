@@ -14,15 +14,15 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.groups import is_decree
-from redpaxos.paxos.headers import bare
-from redpaxos.paxos.slots.batch import commands_in, decode_batch
-from redpaxos.paxos.slots.forms import Form, form_by_header
-from redpaxos.paxos.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
-from redpaxos.paxos.storage.records import Voted
-from redpaxos.paxos.values import ERASED, Append, Batch, Command, Entry, Erase, LogCommand, Part, Trim
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.errors import InvariantViolation
+from redpaxos.protocol.groups import is_decree
+from redpaxos.protocol.headers import bare
+from redpaxos.protocol.slots.batch import commands_in, decode_batch
+from redpaxos.protocol.slots.forms import Form, form_by_header
+from redpaxos.protocol.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
+from redpaxos.protocol.store.records import Voted
+from redpaxos.protocol.values import ERASED, Append, Batch, Command, Entry, Erase, LogCommand, Part, Trim
 from redpaxos.simulation.checkers.reduced_slots import is_reduced_form
 from redpaxos.simulation.checkers.reference_replica import ExecutedOperation, ReferenceReplica
 from redpaxos.simulation.world.trace import render

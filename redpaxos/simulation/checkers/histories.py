@@ -14,9 +14,9 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.wire import OutcomeKind
+from redpaxos.protocol.values import Entry
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.machine_histories import (
     store_history,

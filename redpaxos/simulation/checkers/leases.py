@@ -2,8 +2,8 @@
 
 from collections.abc import Callable
 
-from redpaxos.paxos.messages.wire import Call, Result
-from redpaxos.paxos.values import Operations
+from redpaxos.protocol.messages.wire import Call, Result
+from redpaxos.protocol.values import Operations
 from redpaxos.simulation.checkers.reference_replica import (
     ReferenceReplica,
 )

@@ -20,7 +20,8 @@ import msgspec
 from msgspec.structs import replace
 
 from redpaxos.classes.stored import StoredClass
-from redpaxos.paxos.machines.kv.messages import (
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.protocol.messages.keys import (
     KEY_VALUE,
     Add,
     Branch,
@@ -47,9 +48,8 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_result,
     question_decoder,
 )
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.protocol.messages.wire import OutcomeKind
+from redpaxos.protocol.slots.batch import decode_batch
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.recorded_request import Inconsistency, RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import Machines, ReferenceReplica

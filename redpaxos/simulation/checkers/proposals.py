@@ -10,12 +10,12 @@ from collections.abc import Callable, Iterator, Mapping
 
 from msgspec import Struct
 
-from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import Accept, Heartbeat, Prepare
-from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.values import Entry, LogCommand
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.wire import Accept, Heartbeat, Prepare
+from redpaxos.protocol.settings import Settings
+from redpaxos.protocol.values import Entry, LogCommand
 from redpaxos.simulation.checkers.answers import (
     Answer,
     AnswerHistory,

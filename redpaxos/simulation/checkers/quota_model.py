@@ -3,13 +3,13 @@
 The reference replica runs the real key-value store, so it would repeat a mistake in the store's running totals.
 """
 
-from redpaxos.paxos.machines.kv import messages as kv
-from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
-from redpaxos.paxos.machines.kv.items import counted_bytes
-from redpaxos.paxos.machines.kv.quota import NO_ROOM
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.releases import RECORD_QUOTA_RELEASE
-from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.machines.kv.hidden import RECORD_PREFIX
+from redpaxos.machines.kv.items import counted_bytes
+from redpaxos.machines.kv.quota import NO_ROOM
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.protocol.messages import keys as kv
+from redpaxos.protocol.releases import RECORD_QUOTA_RELEASE
+from redpaxos.protocol.slots.batch import decode_batch
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.recorded_request import Inconsistency
 from redpaxos.simulation.checkers.reference_replica import Machines, ReferenceReplica

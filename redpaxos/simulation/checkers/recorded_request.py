@@ -2,8 +2,8 @@
 
 from msgspec import Struct
 
-from redpaxos.paxos.messages.wire import OutcomeKind
-from redpaxos.paxos.values import Entry
+from redpaxos.protocol.messages.wire import OutcomeKind
+from redpaxos.protocol.values import Entry
 from redpaxos.simulation.scenarios.plan import Request
 
 

@@ -1,13 +1,13 @@
-"""Checks the reduced form of a slot (paxos/replica/reducer.py) against the slot's chosen value and entries."""
+"""Checks the reduced form of a slot (replica/execution/reducer.py) against the slot's chosen value and entries."""
 
 import zlib
 from collections.abc import Collection, Sequence
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.slots.batch import commands_in, decode_batch
-from redpaxos.paxos.slots.placeholders import DROPPED, trimmed_value
-from redpaxos.paxos.values import ERASED, Entry, LogCommand, Trim
+from redpaxos.protocol.slots.batch import commands_in, decode_batch
+from redpaxos.protocol.slots.placeholders import DROPPED, trimmed_value
+from redpaxos.protocol.values import ERASED, Entry, LogCommand, Trim
 
 
 def is_reduced_form(

@@ -1,8 +1,8 @@
 """Execute the chosen slots independently, to compute the state that every replica must have.
 
-This module shares no code with paxos/replica/sessions.py and paxos/replica/executor.py, which it checks. It does use
-the same state machines, so it cannot find bugs in them. The state machines are checked through the client histories
-instead.
+This module shares no code with replica/execution/sessions.py and replica/execution/executor.py, which it checks. It
+does use the same state machines, so it cannot find bugs in them. The state machines are checked through the client
+histories instead.
 """
 
 import math
@@ -16,8 +16,12 @@ from msgspec.structs import replace
 
 from redpaxos.classes.changes import decode_outcome
 from redpaxos.classes.stored import StoredClass
-from redpaxos.paxos.ballot import ZERO
-from redpaxos.paxos.machines.kv.messages import (
+from redpaxos.machines.kv.quota import NO_ROOM
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.machines.raised import Raised
+from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
+from redpaxos.protocol.ballot import ZERO
+from redpaxos.protocol.messages.keys import (
     KEY_VALUE,
     CompareAndSet,
     Delete,
@@ -32,13 +36,8 @@ from redpaxos.paxos.machines.kv.messages import (
     command_decoder,
     decode_result,
 )
-from redpaxos.paxos.machines.kv.quota import NO_ROOM
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.port import Machine, SessionMachine, UpgradableMachine
-from redpaxos.paxos.machines.raised import Raised
-from redpaxos.paxos.releases import FIRST_RELEASE, KEEP_RELEASE, RAISED_RELEASE, RESTORE_GATE_RELEASE, TTL_RELEASE
-from redpaxos.paxos.replica.sessions import Session, Sessions
-from redpaxos.paxos.values import (
+from redpaxos.protocol.releases import FIRST_RELEASE, KEEP_RELEASE, RAISED_RELEASE, RESTORE_GATE_RELEASE, TTL_RELEASE
+from redpaxos.protocol.values import (
     Batch,
     ClassChange,
     CloseSession,
@@ -49,6 +48,7 @@ from redpaxos.paxos.values import (
     Tick,
     Upgrade,
 )
+from redpaxos.replica.execution.sessions import Session, Sessions
 from redpaxos.simulation.checkers.delayed_ids import DelayedIds
 from redpaxos.simulation.scenarios.targeted.ephemeral_keys import PREFIX
 

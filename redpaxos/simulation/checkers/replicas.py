@@ -1,15 +1,15 @@
 """Check that all replicas of the log have the same state: the invariants "one state" and "ephemeral"."""
 
-from redpaxos.paxos.machines.class_port import OLD_STATE_ADVICE
-from redpaxos.paxos.machines.kv.messages import (
+from redpaxos.machines.class_port import OLD_STATE_ADVICE
+from redpaxos.paxos.machines.port import Machine
+from redpaxos.protocol.messages.keys import (
     KEY_VALUE,
     Found,
     Range,
     decode_result,
     encode,
 )
-from redpaxos.paxos.machines.port import Machine
-from redpaxos.paxos.replica.replica import Replica
+from redpaxos.replica.execution.replica import Replica
 from redpaxos.simulation.checkers.facts import Fail
 from redpaxos.simulation.checkers.reference_replica import (
     ReferenceReplica,

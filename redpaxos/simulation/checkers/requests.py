@@ -7,8 +7,9 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.groups import FOUNDING, LOG
-from redpaxos.paxos.machines.kv.messages import (
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.protocol.groups import FOUNDING, LOG
+from redpaxos.protocol.messages.keys import (
     KEY_VALUE,
     Deleted,
     Restore,
@@ -16,10 +17,9 @@ from redpaxos.paxos.machines.kv.messages import (
     decode_command,
     result_decoder,
 )
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.messages.wire import Result, ResultKind
-from redpaxos.paxos.replica.sessions import raised_in
-from redpaxos.paxos.values import ERASED, ERASED_IN_OUTCOME, Append, Entry, LogCommand
+from redpaxos.protocol.messages.wire import Result, ResultKind
+from redpaxos.protocol.values import ERASED, ERASED_IN_OUTCOME, Append, Entry, LogCommand
+from redpaxos.replica.execution.sessions import raised_in
 from redpaxos.simulation.checkers.appends import AppendChecker
 from redpaxos.simulation.checkers.facts import Fail, Group, as_append
 from redpaxos.simulation.checkers.leases import LeaseChecker

@@ -10,7 +10,7 @@ from msgspec.msgpack import decode
 from redpaxos.classes.changes import decode_outcome
 from redpaxos.classes.replicated import Answer, NoResult
 from redpaxos.classes.runner import Runner, RunnerJob
-from redpaxos.paxos.messages.local import JobDone
+from redpaxos.protocol.messages.local import JobDone
 from redpaxos.simulation.checkers.facts import Fail, Group
 from redpaxos.simulation.checkers.objects import first_difference
 

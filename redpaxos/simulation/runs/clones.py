@@ -9,8 +9,8 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.members import first_members
-from redpaxos.paxos.storage.cluster_id import recorded_cluster_id
+from redpaxos.protocol.members import first_members
+from redpaxos.protocol.store.cluster_id import recorded_cluster_id
 from redpaxos.simulation.clients.client import SimulatedClient
 from redpaxos.simulation.scenarios.fault_kinds import (
     CLONED,

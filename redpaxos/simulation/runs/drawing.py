@@ -14,8 +14,8 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Envelope
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.codec import Envelope
 from redpaxos.simulation.checkers.histories import histories, judge
 from redpaxos.simulation.checkers.machine_histories import other_history
 from redpaxos.simulation.checkers.reference_replica import Machines

@@ -9,11 +9,11 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.members import Membership
-from redpaxos.paxos.messages.codec import Codec
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.members import Membership
+from redpaxos.protocol.messages.codec import Codec
+from redpaxos.protocol.store.formats import RELEASE
 from redpaxos.simulation.runs.member_changes import MEMBER_CHANGES
 from redpaxos.simulation.scenarios.fault_kinds import (
     AFTER,

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from functools import partial
 
-from redpaxos.paxos.members import Membership
+from redpaxos.protocol.members import Membership
 from redpaxos.simulation.clients.membership_change import MembershipChanger
 from redpaxos.simulation.scenarios.fault_kinds import REMOVED, RETURNED
 from redpaxos.simulation.scenarios.plan import Fault, Plan

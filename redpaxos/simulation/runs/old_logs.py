@@ -6,13 +6,13 @@ each replica executes them under the old rules.
 
 from collections.abc import Iterable
 
-from redpaxos.paxos.groups import LOG
 from redpaxos.paxos.membership.admission import ACCEPTOR_STORE
-from redpaxos.paxos.messages.wire import Call
-from redpaxos.paxos.releases import FIRST_RELEASE
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.storage.records import Promised, Voted
-from redpaxos.paxos.values import Action, CloseSession, OpenSession, Operations, Upgrade
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.wire import Call
+from redpaxos.protocol.releases import FIRST_RELEASE
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.store.records import Promised, Voted
+from redpaxos.protocol.values import Action, CloseSession, OpenSession, Operations, Upgrade
 from redpaxos.simulation.checkers.invariants import OLD_BALLOT, Invariants
 from redpaxos.simulation.scenarios.plan import OLD_CLIENT, OldLog
 from redpaxos.simulation.world.node import SimulatedNode

@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from redpaxos.paxos.published.channels import PROPOSE
+from redpaxos.protocol.published.channels import PROPOSE
 from redpaxos.simulation.checkers.invariants import Invariants
 from redpaxos.simulation.scenarios.plan import CHANNELS
 from redpaxos.simulation.world.network import Network

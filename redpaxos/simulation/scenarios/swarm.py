@@ -12,8 +12,8 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.node import ROLES
-from redpaxos.paxos.quorum import majority
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.quorum import majority
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import AFTER, BEFORE, BURSTS, ERROR, FULL, LINKS
 from redpaxos.simulation.scenarios.limits import draw_limits
 from redpaxos.simulation.scenarios.plan import CATCH_UP_ASKS, LEADER, Fault, LinkPlan, NodePlan, Plan

@@ -13,9 +13,10 @@ from random import Random
 from msgspec import Struct
 from msgspec.structs import replace
 
-from redpaxos.paxos.effects import ACCEPTORS, PROPOSERS
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import (
+from redpaxos.protocol.effects import ACCEPTORS, PROPOSERS
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.codec import Codec, Envelope, GroupMessage
+from redpaxos.protocol.messages.keys import (
     KEY_VALUE,
     Changes,
     CompareAndSet,
@@ -30,8 +31,7 @@ from redpaxos.paxos.machines.kv.messages import (
     Transaction,
     encode,
 )
-from redpaxos.paxos.messages.codec import Codec, Envelope, GroupMessage
-from redpaxos.paxos.messages.wire import FindLeader
+from redpaxos.protocol.messages.wire import FindLeader
 from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER, ClientPlan, NodePlan, Plan, Request
 
 _VERBS = ("propose", "decide", "query", "read", "door", "door-decree", "door-ask", "garbage")

@@ -9,8 +9,8 @@ from collections import Counter
 from msgspec.structs import replace
 
 from redpaxos.paxos.consensus.lost_proposals import is_loss_probe
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import Accept
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.wire import Accept
 from redpaxos.simulation.scenarios.plan import BottleneckPlan
 from redpaxos.simulation.world.trace import kind_of
 

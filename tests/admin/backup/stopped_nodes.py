@@ -4,8 +4,8 @@ import io
 
 from redpaxos.admin.backup.directories import back_up_directories
 from redpaxos.admin.backup.file import BackupFile, DecreeRecord, EntryRecord, KeyRecord
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.storage.records import Learned, Voted
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.store.records import Learned, Voted
 from tests.helpers.node_context import FIRST, batch
 
 

@@ -9,7 +9,7 @@ from redpaxos import OutcomeUnknownError
 from redpaxos.admin.backup import restore
 from redpaxos.admin.backup.file import BackupFile, EntryRecord
 from redpaxos.admin.backup.source import ask
-from redpaxos.paxos.values import MAX_VALUE_COUNT
+from redpaxos.protocol.values import MAX_VALUE_COUNT
 from tests.helpers.cluster import Cluster
 from tests.helpers.member_changes import run
 from tests.helpers.reply_channel import answer_to

@@ -3,7 +3,7 @@
 import pytest
 
 from redpaxos.admin.backup.file import KeyRecord
-from redpaxos.paxos.machines.kv.messages import Restore
+from redpaxos.protocol.messages.keys import Restore
 from tests.helpers.member_changes import run
 from tests.helpers.producers import send_all
 from tests.helpers.retention import backup_of, opened, running

@@ -9,7 +9,7 @@ from redpaxos import NotDoneError
 from redpaxos.admin.backup.file import BackupFile
 from redpaxos.admin.backup.restore import restore_backup
 from redpaxos.admin.backup.source import take_backup
-from redpaxos.paxos.replica.backup_holds import BackupHolds
+from redpaxos.replica.execution.backup_holds import BackupHolds
 from redpaxos.testing import LocalCluster
 from tests.helpers.backup_checker import Payments, at_stage
 from tests.helpers.cluster import eventually
@@ -77,7 +77,7 @@ def test_an_interrupted_backup_lets_the_purge_continue(monkeypatch):
     def interrupt():
         raise KeyboardInterrupt
 
-    monkeypatch.setattr("redpaxos.paxos.requests.backups._ABANDON_SECONDS", 3600)
+    monkeypatch.setattr("redpaxos.replica.requests.backups._ABANDON_SECONDS", 3600)
     with paying() as (nodes, payments):
         nodes.publish({"value": "without an id"})
         eventually(lambda: payments.client.end_revision() == 32)

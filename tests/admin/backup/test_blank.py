@@ -5,7 +5,7 @@ import pytest
 from redpaxos import RejectedError
 from redpaxos.admin.backup import restore
 from redpaxos.admin.backup.blank import require_blank
-from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
+from redpaxos.machines.kv.hidden import RECORD_PREFIX
 from redpaxos.testing import LocalCluster
 from tests.admin.backup.backup_samples import SAVED
 

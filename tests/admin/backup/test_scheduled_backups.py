@@ -22,7 +22,7 @@ from redpaxos import NotDoneError, RejectedError
 from redpaxos.admin.backup.expiry import Policy
 from redpaxos.admin.backup.file import BackupFile, Summary, write_file
 from redpaxos.admin.backup.retention import verify_and_prune
-from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
+from redpaxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
 from tests.helpers.cluster import eventually
 from tests.helpers.command_line import DEADLINE_SECONDS, MEMBERS, lines_of, said
 from tests.helpers.pods import client_secret, environment_of, mount_secret

@@ -9,9 +9,9 @@ from redpaxos.admin.members.changes import join
 from redpaxos.client import Client
 from redpaxos.decisions import Decision
 from redpaxos.errors import NotDoneError, RejectedError, UndecidedError
-from redpaxos.paxos.groups import members_group
-from redpaxos.paxos.members import Membership, encode_members, first_members
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.groups import members_group
+from redpaxos.protocol.members import Membership, encode_members, first_members
+from redpaxos.protocol.values import Command
 
 FOUNDERS = first_members(("n1", "n2", "n3"))
 

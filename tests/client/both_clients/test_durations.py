@@ -20,7 +20,7 @@ from redpaxos.celery import OnceTask
 from redpaxos.dramatiq import Broker
 from redpaxos.kv import Expiring, Put
 from redpaxos.once import once
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.redis.asyncio.lock import Lock as AsyncDropIn
 from redpaxos.redis.client import Redis
 from redpaxos.redis.lock import Lock as DropIn

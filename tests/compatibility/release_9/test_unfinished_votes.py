@@ -9,9 +9,9 @@ from contextlib import closing
 
 import pytest
 
-from redpaxos.paxos.ballot import END_SLOT
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.storage.formats import recorded_release
+from redpaxos.protocol.ballot import END_SLOT
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.store.formats import recorded_release
 from redpaxos.storage.journaled import JournalStorage
 from tests.helpers.cluster import MEMBERS, eventually
 from tests.helpers.member_changes import run

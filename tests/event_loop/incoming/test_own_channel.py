@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 from redpaxos.channels.names import Channels
 from redpaxos.event_loop.incoming.own_channel import MISSED_COUNT, OwnChannelCheck
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 
 
 def play(seconds, **settings):

@@ -1,11 +1,11 @@
 """When a leader reports that its log is stalled. These tests fire the timers themselves, so no time passes."""
 
 from redpaxos.event_loop.incoming.mailbox import LocalDelivery
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Propose
-from redpaxos.paxos.messages.wire import Accepted, Echo
-from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import Propose
+from redpaxos.protocol.messages.wire import Accepted, Echo
+from redpaxos.protocol.settings import Settings
+from redpaxos.protocol.values import Command
 from tests.event_loop.leading_stage import BALLOT, leading
 
 QUORUM = ("n2", "n3")

@@ -10,7 +10,7 @@ import pytest
 
 import redpaxos.asyncio
 from redpaxos.client import thread_of
-from redpaxos.paxos.messages.wire import Call, WireMessage
+from redpaxos.protocol.messages.wire import Call, WireMessage
 from redpaxos.rpc.futures import Reply
 from tests.helpers.cluster import eventually
 from tests.helpers.group import Group
@@ -19,7 +19,7 @@ from tests.helpers.group import Group
 @pytest.mark.slow
 def test_many_callers_may_wait_for_one_lock(group: Group, monkeypatch: pytest.MonkeyPatch) -> None:
     # Enough for the unacknowledged results of 60 claims, but not for 60 copies of the queue.
-    monkeypatch.setattr("redpaxos.paxos.replica.sessions.KEPT_RESULT_BYTES", 200_000)
+    monkeypatch.setattr("redpaxos.replica.execution.sessions.KEPT_RESULT_BYTES", 200_000)
 
     async def main() -> None:
         client = redpaxos.asyncio.Client(group.client)

@@ -8,8 +8,8 @@ import redis
 
 from redpaxos.node.monitor import Monitor
 from redpaxos.node.server import MonitorServer
-from redpaxos.paxos.machines.kv.messages import Restore
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.messages.keys import Restore
+from redpaxos.protocol.store.formats import RELEASE
 from tests.helpers.cluster import MEMBERS, Cluster, eventually
 from tests.helpers.monitored_nodes import ask
 from tests.helpers.readiness import HTTP, await_ready, run

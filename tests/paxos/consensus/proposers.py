@@ -1,11 +1,11 @@
 """Build a proposer that leads the log."""
 
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.log_proposer import LogProposer
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StartCampaign
-from redpaxos.paxos.messages.wire import Promise, Vote
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import HEARTBEAT, Expired, StartCampaign
+from redpaxos.protocol.messages.wire import Promise, Vote
+from redpaxos.protocol.settings import Settings
 from tests.helpers.node_context import FIRST, context, empty_store
 
 

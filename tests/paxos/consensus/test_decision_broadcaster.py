@@ -2,14 +2,14 @@
 
 import pytest
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import BROADCAST, UNSENT_BYTES, UNSENT_COUNT, DecisionBroadcaster
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer
-from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Executed, Expired, SlotsAwaited
-from redpaxos.paxos.messages.wire import Decided
-from redpaxos.paxos.values import Command, Entry
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import LEARNERS, NOTHING, CancelTimer, Effects, Send, StartTimer
+from redpaxos.protocol.groups import LOG, decree_group
+from redpaxos.protocol.messages.local import HEARTBEAT, Chosen, Deposed, Elected, Executed, Expired, SlotsAwaited
+from redpaxos.protocol.messages.wire import Decided
+from redpaxos.protocol.values import Command, Entry
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, SETTINGS, batch, context
 
 SECOND = Ballot(2, "p1")

@@ -2,20 +2,20 @@
 
 import pytest
 
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.decree_proposer import BACK_OFF, DecreeProposer
 from redpaxos.paxos.consensus.first_ballots import FIRST_ROUND, FirstBallots
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Idle, Preparing
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, Effects, Send, StartTimer
-from redpaxos.paxos.errors import StaleStoreError
-from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.members import first_ballot_owner
-from redpaxos.paxos.messages.local import Chosen, Elected, Expired, FindDecision, Propose, Proposed, StartCampaign
-from redpaxos.paxos.messages.wire import Accept, Nack, Prepare, Promise
-from redpaxos.paxos.quorum import Quorum, flexible, majority
-from redpaxos.paxos.storage.records import RoundUsed
+from redpaxos.protocol.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.protocol.effects import ACCEPTORS, Effects, Send, StartTimer
+from redpaxos.protocol.errors import StaleStoreError
+from redpaxos.protocol.groups import LOG, decree_group
+from redpaxos.protocol.members import first_ballot_owner
+from redpaxos.protocol.messages.local import Chosen, Elected, Expired, FindDecision, Propose, Proposed, StartCampaign
+from redpaxos.protocol.messages.wire import Accept, Nack, Prepare, Promise
+from redpaxos.protocol.quorum import Quorum, flexible, majority
+from redpaxos.protocol.store.records import RoundUsed
 from tests.helpers.node_context import BLUE, RED, SETTINGS, batch, empty_store
 
 GROUP = decree_group("colour")

@@ -3,15 +3,15 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Expired, StartCampaign
-from redpaxos.paxos.messages.wire import ChosenPage, Heartbeat, Probe, ProbeReply, Vote, VotesPage
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.effects import ACCEPTORS, EVERYONE, NOTHING
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import Chosen, Expired, StartCampaign
+from redpaxos.protocol.messages.wire import ChosenPage, Heartbeat, Probe, ProbeReply, Vote, VotesPage
 from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, started
 from tests.paxos.consensus.proposers import leading
 

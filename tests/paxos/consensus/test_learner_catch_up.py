@@ -2,17 +2,26 @@
 
 import pytest
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, NEXT_PAGE, CatchingUpLearner
-from redpaxos.paxos.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, Send, StartTimer, sending, sending_local
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Chosen, Expired, Proposed, SlotsSkipped, Trimmed
-from redpaxos.paxos.messages.replicas import SnapshotPage, SnapshotSaved
-from redpaxos.paxos.messages.wire import Accepted, AskChosen, AskVotes, ChosenPage, Decided, Heartbeat, Vote, VotesPage
-from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.records import Learned, Truncated
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import ACCEPTORS, LEARNERS, NOTHING, Effects, Send, StartTimer, sending, sending_local
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import Chosen, Expired, Proposed, SlotsSkipped, Trimmed
+from redpaxos.protocol.messages.replicas import SnapshotPage, SnapshotSaved
+from redpaxos.protocol.messages.wire import (
+    Accepted,
+    AskChosen,
+    AskVotes,
+    ChosenPage,
+    Decided,
+    Heartbeat,
+    Vote,
+    VotesPage,
+)
+from redpaxos.protocol.settings import Settings
+from redpaxos.protocol.store.records import Learned, Truncated
 from tests.helpers.node_context import BLUE, FIRST, SETTINGS, batch, context, empty_store
-from tests.paxos.replica.stored_slots import numbered_page
+from tests.replica.execution.stored_slots import numbered_page
 
 VALUE = batch(BLUE)
 WAIT = Effects(timers=(StartTimer(CATCH_UP, SETTINGS.fetch_backoff_seconds, SETTINGS.fetch_backoff_seconds),))

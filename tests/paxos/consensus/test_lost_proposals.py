@@ -3,16 +3,16 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING
 from redpaxos.paxos.election.responder import ElectionResponder
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import HEARTBEAT, Chosen, Expired, StepDown
-from redpaxos.paxos.messages.wire import Accept, Accepted, Probe, ProbeReply, Vote
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import ACCEPTORS, NOTHING
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import HEARTBEAT, Chosen, Expired, StepDown
+from redpaxos.protocol.messages.wire import Accept, Accepted, Probe, ProbeReply, Vote
 from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store, started
 from tests.paxos.consensus.proposers import leading
 

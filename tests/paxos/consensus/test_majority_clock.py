@@ -2,15 +2,15 @@
 
 import pytest
 
-from redpaxos.paxos.assembly import assemble_proposer
-from redpaxos.paxos.ballot import END_SLOT, ZERO
 from redpaxos.paxos.consensus.majority_clock import MajorityClock
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.fast_path import LeaderFastPath
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import HEARTBEAT, Expired, StartCampaign
-from redpaxos.paxos.messages.wire import Accept, Accepted, Heartbeat, Probe, ProbeReply, Promise, Submit
-from redpaxos.paxos.slots.batch import decode_batch
+from redpaxos.protocol.ballot import END_SLOT, ZERO
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import HEARTBEAT, Expired, StartCampaign
+from redpaxos.protocol.messages.wire import Accept, Accepted, Heartbeat, Probe, ProbeReply, Promise, Submit
+from redpaxos.protocol.slots.batch import decode_batch
+from redpaxos.replica.assembly import assemble_proposer
+from redpaxos.replica.fast_path import LeaderFastPath
 from tests.helpers.node_context import BLUE, FIRST, MEMBERS, RED, context, empty_store, end_cycle
 
 START = 1_800_000_000_000

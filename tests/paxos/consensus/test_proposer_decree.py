@@ -4,14 +4,14 @@ from itertools import permutations
 
 import pytest
 
-from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.consensus.decree_proposer import BACK_OFF, DecreeProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Idle, Leading, Preparing
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
-from redpaxos.paxos.errors import StaleStoreError
-from redpaxos.paxos.groups import FOUNDING, decree_group, members_group
-from redpaxos.paxos.messages.local import (
+from redpaxos.protocol.ballot import END_SLOT, Ballot
+from redpaxos.protocol.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, Send, StartTimer, sending_local
+from redpaxos.protocol.errors import StaleStoreError
+from redpaxos.protocol.groups import FOUNDING, decree_group, members_group
+from redpaxos.protocol.messages.local import (
     Chosen,
     ConflictingVotes,
     Deposed,
@@ -23,10 +23,10 @@ from redpaxos.paxos.messages.local import (
     Withdraw,
     Withdrawn,
 )
-from redpaxos.paxos.messages.wire import Accept, Nack, Prepare, Promise, Vote
-from redpaxos.paxos.settings import Settings
-from redpaxos.paxos.storage.records import RoundUsed
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.messages.wire import Accept, Nack, Prepare, Promise, Vote
+from redpaxos.protocol.settings import Settings
+from redpaxos.protocol.store.records import RoundUsed
+from redpaxos.protocol.values import Command
 from tests.helpers.node_context import BLUE, FIRST, RED, SETTINGS, batch, context, empty_store, started
 
 GROUP = decree_group("colour")

@@ -1,9 +1,9 @@
 """The proposer's phases: which acceptors count after a ballot was used twice, and what a leader sends again."""
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.proposer_phases import Leading, Preparing
 from redpaxos.paxos.consensus.stale_stores import ignore_conflicting_minority
-from redpaxos.paxos.messages.wire import Vote
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.wire import Vote
 
 TWICE, OTHER = Ballot(0, "n1"), Ballot(1, "n2")
 

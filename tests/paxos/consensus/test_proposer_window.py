@@ -2,13 +2,13 @@
 
 import pytest
 
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer import RETRY
 from redpaxos.paxos.consensus.proposer_phases import Leading
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, sending_local
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import (
+from redpaxos.protocol.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.protocol.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer, sending_local
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import (
     Chosen,
     Expired,
     NothingInFlight,
@@ -20,9 +20,9 @@ from redpaxos.paxos.messages.local import (
     StartCampaign,
     StepDown,
 )
-from redpaxos.paxos.messages.wire import Accept, Promise, Vote
-from redpaxos.paxos.slots.batch import action_size, decode_batch
-from redpaxos.paxos.values import Action, Command, DigestRequest, Operations
+from redpaxos.protocol.messages.wire import Accept, Promise, Vote
+from redpaxos.protocol.slots.batch import action_size, decode_batch
+from redpaxos.protocol.values import Action, Command, DigestRequest, Operations
 from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, SETTINGS, batch, context, empty_store
 from tests.paxos.consensus.proposers import leading
 

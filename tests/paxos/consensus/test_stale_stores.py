@@ -5,16 +5,16 @@ PMS 2.2: a proposal number is used once.
 
 import pytest
 
-from redpaxos.paxos.assembly import assemble_acceptor, assemble_proposer
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.effects import Send
 from redpaxos.paxos.election.candidate import ELECTION
-from redpaxos.paxos.errors import StaleStoreError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
-from redpaxos.paxos.messages.local import Expired
-from redpaxos.paxos.messages.wire import Heartbeat, Prepare, Probe
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import Send
+from redpaxos.protocol.errors import StaleStoreError
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.leadership import AskReady, Ready, TakeOver
+from redpaxos.protocol.messages.local import Expired
+from redpaxos.protocol.messages.wire import Heartbeat, Prepare, Probe
+from redpaxos.replica.assembly import assemble_acceptor, assemble_proposer
 from tests.helpers.node_context import context, empty_store
 
 ANSWERING = ("a1", "a2")

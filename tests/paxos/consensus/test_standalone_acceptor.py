@@ -3,14 +3,14 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.assembly import assemble_acceptor
 from redpaxos.paxos.consensus.catch_up import CATCH_UP, CatchingUpLearner
-from redpaxos.paxos.disks import Disk
-from redpaxos.paxos.effects import LEARNERS, Send
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.local import Expired
-from redpaxos.paxos.messages.replicas import NoReplica, SnapshotSaved
-from redpaxos.paxos.messages.wire import Accept, AskChosen, Prepare
+from redpaxos.protocol.disks import Disk
+from redpaxos.protocol.effects import LEARNERS, Send
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.local import Expired
+from redpaxos.protocol.messages.replicas import NoReplica, SnapshotSaved
+from redpaxos.protocol.messages.wire import Accept, AskChosen, Prepare
+from redpaxos.replica.assembly import assemble_acceptor
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, batch, context, empty_store, end_cycle
 
 ON_DISKS = SnapshotSaved(3, 2, 2, disk=Disk("p1"))

@@ -2,12 +2,12 @@
 
 import pytest
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.thrifty_quorum import BROADCAST_INTERVAL_SLOTS, THRIFTY_TIMEOUT, ThriftyQuorum
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, sending
-from redpaxos.paxos.messages.local import Deposed, Expired, Suspected
-from redpaxos.paxos.messages.wire import Accept, Accepted
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import ACCEPTORS, NOTHING, CancelTimer, Effects, sending
+from redpaxos.protocol.messages.local import Deposed, Expired, Suspected
+from redpaxos.protocol.messages.wire import Accept, Accepted
+from redpaxos.protocol.settings import Settings
 from tests.helpers.node_context import MEMBERS, SETTINGS, context, started
 
 BALLOT = Ballot(1, "a1")

@@ -2,17 +2,17 @@
 
 import pytest
 
-from redpaxos.paxos.assembly import assemble_proposer
-from redpaxos.paxos.ballot import END_SLOT
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Restore, SetQuota, encode
-from redpaxos.paxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
-from redpaxos.paxos.messages.local import Begin, PauseProposing, Propose, ResumeProposing, StartCampaign, StepDown
-from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare, Promise, Vote
-from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.slots.batch import decode_batch, encode_batch
-from redpaxos.paxos.storage.formats import RELEASE
-from redpaxos.paxos.values import OpenSession, Operations, Upgrade
+from redpaxos.machines.kv.quota import DEFAULT_QUOTA_BYTES
+from redpaxos.protocol.ballot import END_SLOT
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.keys import KEY_VALUE, Restore, SetQuota, encode
+from redpaxos.protocol.messages.local import Begin, PauseProposing, Propose, ResumeProposing, StartCampaign, StepDown
+from redpaxos.protocol.messages.wire import Accept, Accepted, Prepare, Promise, Vote
+from redpaxos.protocol.slots.batch import decode_batch, encode_batch
+from redpaxos.protocol.store.formats import RELEASE
+from redpaxos.protocol.values import OpenSession, Operations, Upgrade
+from redpaxos.replica.assembly import assemble_proposer
+from redpaxos.replica.execution.replica import Replica
 from tests.helpers.node_context import BLUE, COMPETING_BALLOT, RED, context, empty_store, end_cycle
 
 OPEN = OpenSession("c", 1, 60_000)

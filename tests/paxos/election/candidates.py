@@ -1,10 +1,10 @@
 """Build candidates in each state of an election."""
 
-from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.effects import NOTHING, StartTimer
 from redpaxos.paxos.election.candidate import ELECTION, Candidate
-from redpaxos.paxos.messages.local import Expired
-from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.effects import NOTHING, StartTimer
+from redpaxos.protocol.messages.local import Expired
+from redpaxos.protocol.messages.wire import Heartbeat, ProbeReply
 from tests.helpers.node_context import SETTINGS, context
 
 ELECTION_TIMER = StartTimer(ELECTION, SETTINGS.election_timeout_seconds, SETTINGS.election_jitter_seconds)

@@ -6,19 +6,19 @@ import pytest
 
 from redpaxos.classes.missing import missing_class
 from redpaxos.paxos.consensus.log_proposer import LogProposer
-from redpaxos.paxos.effects import NOTHING, PROPOSERS, Send
 from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer, NotTransferring, ProposingPaused
 from redpaxos.paxos.election.transferee import Transferee
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.leadership import AskReady, Ready
-from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired, JobDone
-from redpaxos.paxos.messages.wire import Heartbeat
-from redpaxos.paxos.values import ClassChange
+from redpaxos.protocol.effects import NOTHING, PROPOSERS, Send
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.leadership import AskReady, Ready
+from redpaxos.protocol.messages.local import HEARTBEAT, Elected, Expired, JobDone
+from redpaxos.protocol.messages.wire import Heartbeat
+from redpaxos.protocol.values import ClassChange
 from tests.classes.classes import Host
 from tests.helpers.handlers import anonymous_copies
 from tests.helpers.node_context import FIRST, context, empty_store
 from tests.paxos.election.transfers import LEADER, READY, probe_of, reply
-from tests.paxos.requests.class_node import Node, Sum, Texts, add
+from tests.replica.requests.class_node import Node, Sum, Texts, add
 
 Missing = missing_class("it is not installed")
 

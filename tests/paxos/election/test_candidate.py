@@ -7,10 +7,11 @@ from collections.abc import Callable
 
 import pytest
 
-from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.decision_broadcaster import UNSENT_COUNT
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import (
+from redpaxos.paxos.election.candidate import ELECTION, Campaigning, Candidate, InOffice, PreVoting, Waiting
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.effects import (
     ACCEPTORS,
     EVERYONE,
     NOTHING,
@@ -21,9 +22,8 @@ from redpaxos.paxos.effects import (
     sending,
     sending_local,
 )
-from redpaxos.paxos.election.candidate import ELECTION, Campaigning, Candidate, InOffice, PreVoting, Waiting
-from redpaxos.paxos.messages.leadership import Resigned
-from redpaxos.paxos.messages.local import (
+from redpaxos.protocol.messages.leadership import Resigned
+from redpaxos.protocol.messages.local import (
     HEARTBEAT,
     Begin,
     Chosen,
@@ -36,8 +36,8 @@ from redpaxos.paxos.messages.local import (
     StepDown,
     TakeLeadership,
 )
-from redpaxos.paxos.messages.wire import Accepted, Decided, Echo, Heartbeat, Probe, ProbeReply
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.messages.wire import Accepted, Decided, Echo, Heartbeat, Probe, ProbeReply
+from redpaxos.protocol.settings import Settings
 from tests.helpers.node_context import FIRST, SETTINGS, batch, context, started
 from tests.paxos.election.candidates import (
     ELECTION_TIMER,

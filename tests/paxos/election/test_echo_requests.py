@@ -10,8 +10,8 @@ import pytest
 
 from redpaxos.paxos.election.candidate import Candidate
 from redpaxos.paxos.election.echo_requests import EchoRequests
-from redpaxos.paxos.messages.local import HEARTBEAT, Elected, Expired
-from redpaxos.paxos.messages.wire import Echo, Heartbeat
+from redpaxos.protocol.messages.local import HEARTBEAT, Elected, Expired
+from redpaxos.protocol.messages.wire import Echo, Heartbeat
 from tests.helpers.node_context import FIRST, MEMBERS, context
 
 

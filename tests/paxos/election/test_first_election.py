@@ -1,8 +1,8 @@
 """A test fixture may begin a cluster's first election early, and no other."""
 
-from redpaxos.paxos.effects import NOTHING
 from redpaxos.paxos.election.candidate import ELECTION, FIRST_ELECTION, Campaigning, Candidate
-from redpaxos.paxos.messages.local import Expired
+from redpaxos.protocol.effects import NOTHING
+from redpaxos.protocol.messages.local import Expired
 from tests.helpers.node_context import context
 from tests.paxos.election.candidates import following, leaderless, new_candidate, pre_voting
 

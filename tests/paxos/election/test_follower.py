@@ -1,11 +1,11 @@
 """The follower: on a node without a proposer, it only knows the leader."""
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer
 from redpaxos.paxos.election.candidate import ELECTION
 from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT, Follower
-from redpaxos.paxos.messages.local import Begin, Expired, Following
-from redpaxos.paxos.messages.wire import Heartbeat, Probe
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import ACCEPTORS, NOTHING, Effects, Send, StartTimer
+from redpaxos.protocol.messages.local import Begin, Expired, Following
+from redpaxos.protocol.messages.wire import Heartbeat, Probe
 from tests.helpers.node_context import FIRST, SETTINGS, context
 
 LEADER = Ballot(3, "p2")

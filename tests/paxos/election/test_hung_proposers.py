@@ -5,13 +5,13 @@ from unittest.mock import Mock
 import pytest
 
 from redpaxos.paxos.consensus.log_proposer import LogProposer
-from redpaxos.paxos.effects import EVERYONE, NOTHING, PROPOSERS, Send, sending_local
 from redpaxos.paxos.election.candidate import ELECTION, Campaigning
 from redpaxos.paxos.election.leadership_transfer import LeadershipTransfer
 from redpaxos.paxos.election.transferee import Transferee
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.leadership import AskReady, Ready, Resigned, TakeOver
-from redpaxos.paxos.messages.local import (
+from redpaxos.protocol.effects import EVERYONE, NOTHING, PROPOSERS, Send, sending_local
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.leadership import AskReady, Ready, Resigned, TakeOver
+from redpaxos.protocol.messages.local import (
     HEARTBEAT,
     Elected,
     Expired,
@@ -23,7 +23,7 @@ from redpaxos.paxos.messages.local import (
     StepDown,
     TakeLeadership,
 )
-from redpaxos.paxos.messages.wire import Heartbeat
+from redpaxos.protocol.messages.wire import Heartbeat
 from tests.helpers.handlers import anonymous_copies
 from tests.helpers.node_context import FIRST, context, empty_store
 from tests.paxos.election.candidates import following, leaderless, pre_voting

@@ -7,9 +7,16 @@ from collections.abc import Callable
 
 import pytest
 
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.log_proposer import LogProposer
-from redpaxos.paxos.effects import (
+from redpaxos.paxos.election.leadership_transfer import (
+    LEADERSHIP_TRANSFER,
+    AwaitingReady,
+    LeadershipTransfer,
+    NotTransferring,
+    ProposingPaused,
+)
+from redpaxos.protocol.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.protocol.effects import (
     EVERYONE,
     NOTHING,
     PROPOSERS,
@@ -20,16 +27,9 @@ from redpaxos.paxos.effects import (
     sending,
     sending_local,
 )
-from redpaxos.paxos.election.leadership_transfer import (
-    LEADERSHIP_TRANSFER,
-    AwaitingReady,
-    LeadershipTransfer,
-    NotTransferring,
-    ProposingPaused,
-)
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.leadership import AskReady, Ready, Resigned, TakeOver
-from redpaxos.paxos.messages.local import (
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.leadership import AskReady, Ready, Resigned, TakeOver
+from redpaxos.protocol.messages.local import (
     Deposed,
     Elected,
     Expired,
@@ -43,12 +43,12 @@ from redpaxos.paxos.messages.local import (
     StartCampaign,
     StepDown,
 )
-from redpaxos.paxos.messages.wire import LeadershipTransferred, OutcomeKind, Promise, TransferLeadership
-from redpaxos.paxos.requests.early_decisions import values_checksum
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.messages.wire import LeadershipTransferred, OutcomeKind, Promise, TransferLeadership
+from redpaxos.protocol.settings import Settings
+from redpaxos.replica.requests.early_decisions import values_checksum
 from tests.helpers.handlers import anonymous_copies
 from tests.helpers.node_context import COMPETING_BALLOT, FIRST, GREEN, context, empty_store
-from tests.paxos.requests.command_handlers import Proposer
+from tests.replica.requests.command_handlers import Proposer
 
 SETTINGS = Settings(heartbeat_seconds=0.1, election_timeout_seconds=0.2, request_timeout_seconds=0.3)
 TICK = StartTimer(LEADERSHIP_TRANSFER, 0.05)

@@ -1,10 +1,10 @@
 """Priorities: a candidate lets nodes with a higher one go first, and with priority 0 it never campaigns."""
 
-from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, NOTHING, Effects, Send, sending
 from redpaxos.paxos.election.candidate import ELECTION, Candidate
-from redpaxos.paxos.messages.local import Elected, Expired, Following, StartCampaign
-from redpaxos.paxos.messages.wire import Decided, Heartbeat, Probe, ProbeReply
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.effects import ACCEPTORS, EVERYONE, NOTHING, Effects, Send, sending
+from redpaxos.protocol.messages.local import Elected, Expired, Following, StartCampaign
+from redpaxos.protocol.messages.wire import Decided, Heartbeat, Probe, ProbeReply
 from tests.helpers.node_context import FIRST, context
 from tests.paxos.election.candidates import (
     ELECTION_TIMER,

@@ -2,17 +2,17 @@
 
 import pytest
 
-from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.effects import NOTHING, Send, sending
 from redpaxos.paxos.election.leader_timeout import LEADER_TIMEOUT
 from redpaxos.paxos.election.responder import ElectionResponder
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.leadership import Resigned
-from redpaxos.paxos.messages.local import Expired
-from redpaxos.paxos.messages.wire import Accept, Echo, Heartbeat, Prepare, Probe, ProbeReply
-from redpaxos.paxos.storage.records import KnownChosen
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.effects import NOTHING, Send, sending
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.leadership import Resigned
+from redpaxos.protocol.messages.local import Expired
+from redpaxos.protocol.messages.wire import Accept, Echo, Heartbeat, Prepare, Probe, ProbeReply
+from redpaxos.protocol.store.records import KnownChosen
 from tests.helpers.node_context import FIRST, SETTINGS, context, empty_store, started
 
 LEADER = Ballot(3, "p2")

@@ -5,13 +5,13 @@ See docs/internals/protocol.md#leadership-transfer.
 
 import pytest
 
-from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.effects import NOTHING, Effects, sending, sending_local
 from redpaxos.paxos.election.transferee import Transferee
-from redpaxos.paxos.messages.leadership import AskReady, Ready, TakeOver
-from redpaxos.paxos.messages.local import Chosen, PrepareToStop, TakeLeadership
-from redpaxos.paxos.messages.wire import Heartbeat, ProbeReply
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.effects import NOTHING, Effects, sending, sending_local
+from redpaxos.protocol.messages.leadership import AskReady, Ready, TakeOver
+from redpaxos.protocol.messages.local import Chosen, PrepareToStop, TakeLeadership
+from redpaxos.protocol.messages.wire import Heartbeat, ProbeReply
+from redpaxos.protocol.settings import Settings
 from tests.helpers.node_context import FIRST, context
 from tests.paxos.election.transfers import LEADER, READY, probe_of, reply
 

@@ -1,9 +1,9 @@
 """The messages of a leadership transfer."""
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.effects import ACCEPTORS, Effects, sending
-from redpaxos.paxos.messages.leadership import Ready
-from redpaxos.paxos.messages.wire import Probe, ProbeReply
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import ACCEPTORS, Effects, sending
+from redpaxos.protocol.messages.leadership import Ready
+from redpaxos.protocol.messages.wire import Probe, ProbeReply
 
 LEADER = Ballot(3, "p2")
 READY = sending("p2", Ready(LEADER))

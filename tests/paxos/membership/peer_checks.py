@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.peers import EnvelopeRejectedError
-from redpaxos.paxos.messages.codec import Envelope, GroupMessage
-from redpaxos.paxos.messages.membership import StoreMismatch
-from redpaxos.paxos.messages.wire import Accepted
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.members import first_members
+from redpaxos.protocol.messages.codec import Envelope, GroupMessage
+from redpaxos.protocol.messages.membership import StoreMismatch
+from redpaxos.protocol.messages.wire import Accepted
+from redpaxos.protocol.store.formats import RELEASE
 from tests.helpers.node_context import FIRST, MEMBERS
 
 FOUNDERS = first_members(MEMBERS)

@@ -1,13 +1,13 @@
 """Membership changes: a node proposes only the next one, and follows those that it has learned."""
 
-from redpaxos.paxos.assembly import assemble_proposer
-from redpaxos.paxos.groups import members_group, members_number
-from redpaxos.paxos.members import encode_members, first_members
 from redpaxos.paxos.membership.changes import learned_members, objection
-from redpaxos.paxos.messages.local import MembersDecided
-from redpaxos.paxos.messages.wire import Decided, OutcomeKind, Submit
-from redpaxos.paxos.storage.records import Learned
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.groups import members_group, members_number
+from redpaxos.protocol.members import encode_members, first_members
+from redpaxos.protocol.messages.local import MembersDecided
+from redpaxos.protocol.messages.wire import Decided, OutcomeKind, Submit
+from redpaxos.protocol.store.records import Learned
+from redpaxos.protocol.values import Command
+from redpaxos.replica.assembly import assemble_proposer
 from tests.helpers.node_context import BLUE, FIRST, MEMBERS, batch, context, empty_store
 
 FOUNDERS = first_members(MEMBERS)

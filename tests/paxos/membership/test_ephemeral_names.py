@@ -1,7 +1,7 @@
 """The names of ephemeral nodes."""
 
 from redpaxos.channels.names import check_name
-from redpaxos.paxos.ephemeral import is_ephemeral, sample_name
+from redpaxos.protocol.ephemeral import is_ephemeral, sample_name
 
 
 def test_only_a_name_that_can_get_a_suffix_has_a_sample():

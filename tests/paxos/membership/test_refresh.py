@@ -2,17 +2,17 @@
 their effects.
 """
 
-from redpaxos.paxos.assembly import assemble_acceptor
-from redpaxos.paxos.ballot import FORGOTTEN, Ballot
-from redpaxos.paxos.groups import LOG, members_group
-from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.admission import admission_of
 from redpaxos.paxos.membership.facts import ADMITTED
 from redpaxos.paxos.membership.state_transfer import NEXT_STATE
-from redpaxos.paxos.messages.local import Begin, Expired, Refreshed
-from redpaxos.paxos.messages.membership import AskState, GroupState, GroupVote, StatePage
-from redpaxos.paxos.messages.replicas import AskSnapshot, SnapshotPage
-from redpaxos.paxos.storage.records import PeerStore, Promised, Truncated
+from redpaxos.protocol.ballot import FORGOTTEN, Ballot
+from redpaxos.protocol.groups import LOG, members_group
+from redpaxos.protocol.members import first_members
+from redpaxos.protocol.messages.local import Begin, Expired, Refreshed
+from redpaxos.protocol.messages.membership import AskState, GroupState, GroupVote, StatePage
+from redpaxos.protocol.messages.replicas import AskSnapshot, SnapshotPage
+from redpaxos.protocol.store.records import PeerStore, Promised, Truncated
+from redpaxos.replica.assembly import assemble_acceptor
 from tests.helpers.node_context import context, empty_store, keep
 
 FOUR = first_members(("a1", "a2", "a3", "a4", "a5")).without("a5", 1)

@@ -5,10 +5,10 @@ from msgspec.structs import replace
 
 from redpaxos.event_loop.fast_path.known_senders import KnownSenders
 from redpaxos.paxos.context import CycleTime
-from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.peers import EnvelopeRejectedError, Peers
-from redpaxos.paxos.messages.membership import Members
-from redpaxos.paxos.messages.wire import AskReport
+from redpaxos.protocol.members import first_members
+from redpaxos.protocol.messages.membership import Members
+from redpaxos.protocol.messages.wire import AskReport
 from redpaxos.storage.memory import MemoryStorage
 from tests.helpers.node_context import context
 from tests.paxos.membership.peer_checks import FOUNDERS, LATER, check

@@ -1,20 +1,20 @@
 """Each role that counts a quorum discards the reply of a suspected acceptor, and counts it when it is sent again."""
 
-from redpaxos.paxos.assembly import assemble_proposer
-from redpaxos.paxos.ballot import END_SLOT, ZERO, Ballot
 from redpaxos.paxos.consensus.catch_up import CatchingUpLearner
 from redpaxos.paxos.consensus.first_ballots import FirstBallots
 from redpaxos.paxos.consensus.log_proposer import LogProposer
 from redpaxos.paxos.consensus.proposer_phases import Leading
-from redpaxos.paxos.effects import NOTHING, Send
-from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.members import first_members
 from redpaxos.paxos.membership.state_transfer import NEXT_STATE, StateTransfer
-from redpaxos.paxos.messages.local import Begin, Expired, Propose, Proposed, StartCampaign, Suspected
-from redpaxos.paxos.messages.membership import AskState, StatePage
-from redpaxos.paxos.messages.reads import ConfirmLeader, LeaderConfirmed, ReadIndex, ReadIndexReply
-from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare, Promise, Submit
-from redpaxos.paxos.values import value_digest
+from redpaxos.protocol.ballot import END_SLOT, ZERO, Ballot
+from redpaxos.protocol.effects import NOTHING, Send
+from redpaxos.protocol.groups import LOG, decree_group
+from redpaxos.protocol.members import first_members
+from redpaxos.protocol.messages.local import Begin, Expired, Propose, Proposed, StartCampaign, Suspected
+from redpaxos.protocol.messages.membership import AskState, StatePage
+from redpaxos.protocol.messages.reads import ConfirmLeader, LeaderConfirmed, ReadIndex, ReadIndexReply
+from redpaxos.protocol.messages.wire import Accept, Accepted, Prepare, Promise, Submit
+from redpaxos.protocol.values import value_digest
+from redpaxos.replica.assembly import assemble_proposer
 from tests.helpers.node_context import BLUE, FIRST, batch, context, empty_store
 
 SUSPECTED = Suspected("a2")

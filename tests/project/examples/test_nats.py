@@ -17,7 +17,7 @@ import pytest
 
 import redpaxos
 from redpaxos.admin.doctor import examine
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.testing.contract import TransportContract
 from redpaxos.testing.deadlines import run_within
 from redpaxos.testing.inbox import Inbox

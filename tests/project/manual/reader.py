@@ -22,9 +22,9 @@ from pathlib import Path
 import redpaxos
 from redpaxos.admin.health import Health
 from redpaxos.node import Node, NodeConfig, disk_stores
-from redpaxos.paxos.groups import decree_name, is_decree
-from redpaxos.paxos.published.parsing import Proposal, parse_request
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.groups import decree_name, is_decree
+from redpaxos.protocol.published.parsing import Proposal, parse_request
+from redpaxos.protocol.values import Command
 from redpaxos.simulation.linearizability.history import read_history
 from redpaxos.transport.open import open_transport
 from tests.helpers.cluster import is_settled

@@ -11,7 +11,7 @@ from redpaxos.cli.exit_codes import ExitCode, exit_code_of
 from redpaxos.config.options import ConfigFile, read_config
 from redpaxos.gateway.serving import monitoring
 from redpaxos.node import metrics
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from tests.project.manual.api import REFERENCE
 from tests.project.manual.pages import PAGES, ROOT, blocks, quoted, read, table
 

@@ -15,7 +15,7 @@ from redis.exceptions import NoPermissionError
 
 import redpaxos
 from redpaxos.node import Node, NodeConfig, disk_stores
-from redpaxos.paxos.effects import EVERYONE, PROPOSERS
+from redpaxos.protocol.effects import EVERYONE, PROPOSERS
 from redpaxos.transport.open import open_transport
 from tests.helpers.cluster import Cluster
 from tests.helpers.servers import RedisServer

@@ -12,7 +12,7 @@ from msgspec.msgpack import decode
 
 from redpaxos.classes.replicated import Answer, NoResult, describe_call
 from redpaxos.paxos.machines.port import Machine
-from redpaxos.paxos.messages.wire import OutcomeKind
+from redpaxos.protocol.messages.wire import OutcomeKind
 from redpaxos.simulation.checkers.recorded_request import RecordedRequest
 from tests.simulation.classes.books import Line, Receipt, TippedAccount, checksum_of
 from tests.simulation.classes.plans import BOOK, question_of

@@ -6,7 +6,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from redpaxos.classes.replicated import methods_of
-from redpaxos.paxos.releases import CHANGES_RELEASE
+from redpaxos.protocol.releases import CHANGES_RELEASE
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, OldLog, Plan, Request
 from redpaxos.simulation.scenarios.swarm import draw_any, draw_general
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import duel_for_the_store

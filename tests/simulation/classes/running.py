@@ -7,8 +7,8 @@ from msgspec.structs import replace
 
 from redpaxos.classes.replicated import NoResult
 from redpaxos.classes.wrapping import as_machine
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.class_port import OLD_STATE_ADVICE
+from redpaxos.machines.class_port import OLD_STATE_ADVICE
+from redpaxos.protocol.groups import LOG
 from redpaxos.simulation.runs.simulation import Result, Simulation
 from redpaxos.simulation.scenarios.plan import ClientPlan, Plan
 from tests.helpers.parts import Ended

@@ -5,8 +5,8 @@ from functools import partial
 
 from redpaxos.decisions import MILLISECOND, since_epoch
 from redpaxos.errors import IdUsedError, IdWaitingError, NotDoneError, OutcomeUnknownError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.values import Append
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.values import Append
 from tests.simulation.directed.running import FULL_NODES, DirectedSimulation, losing, quiet_plan
 
 CHAINS = "chains"

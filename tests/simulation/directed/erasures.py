@@ -12,10 +12,10 @@ from msgspec.structs import replace
 from redpaxos.admin.backup.file import BackupFile, EntryRecord
 from redpaxos.admin.backup.source import take_backup
 from redpaxos.errors import ConflictError, NotDoneError, TrimmedError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.scrub.repair import is_damaged
-from redpaxos.paxos.storage.damage import Damage
-from redpaxos.paxos.values import ERASED, Command
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.store.damage import Damage
+from redpaxos.protocol.values import ERASED, Command
+from redpaxos.replica.scrub.repair import is_damaged
 from redpaxos.simulation.checkers.pages import PAGES
 from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER
 from tests.helpers.backup_checker import at_stage

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError
-from redpaxos.paxos.effects import EVERYONE
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import LogPage
+from redpaxos.protocol.effects import EVERYONE
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.wire import LogPage
 from redpaxos.simulation.scenarios.plan import CLUSTER, LinkPlan
 from tests.simulation.directed.running import FULL_NODES, losing, poll, quiet_plan
 from tests.simulation.library import USER

@@ -2,7 +2,7 @@
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.errors import DamagedStateError
+from redpaxos.protocol.errors import DamagedStateError
 
 _RESTART_SECONDS = 0.05
 

@@ -10,15 +10,15 @@ from functools import cache
 import msgspec
 from msgspec.structs import replace
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.headers import bare, has_headers, join
-from redpaxos.paxos.messages.backups import BackupPage
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.log import SelectedPage, SlotsPage
-from redpaxos.paxos.messages.wire import Heartbeat
-from redpaxos.paxos.slots.batch import commands_in, decode_batch
-from redpaxos.paxos.slots.packed_pages import unpacked
-from redpaxos.paxos.values import ERASED
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.headers import bare, has_headers, join
+from redpaxos.protocol.messages.backups import BackupPage
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.log import SelectedPage, SlotsPage
+from redpaxos.protocol.messages.wire import Heartbeat
+from redpaxos.protocol.slots.batch import commands_in, decode_batch
+from redpaxos.protocol.slots.packed_pages import unpacked
+from redpaxos.protocol.values import ERASED
 from redpaxos.simulation.world.cluster import PRODUCTION
 
 HIDING = "erased values are hidden"

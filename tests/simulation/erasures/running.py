@@ -10,7 +10,7 @@ from functools import partial
 
 from redpaxos.client import Client
 from redpaxos.errors import RedpaxosError, TrimmedError
-from redpaxos.paxos.groups import LOG
+from redpaxos.protocol.groups import LOG
 from redpaxos.simulation.clients.client import report_failure
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.plan import CLUSTER

@@ -4,13 +4,13 @@ import json
 from contextlib import suppress
 from functools import partial
 
-from redpaxos.paxos.effects import EVERYONE, PROPOSERS
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.backups import ReadBackup, Section
-from redpaxos.paxos.messages.log import EraseEntries, ReadSelection, ReadSlots, Selection
-from redpaxos.paxos.messages.wire import ReadLog, Submit
-from redpaxos.paxos.storage.formats import RELEASE
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.effects import EVERYONE, PROPOSERS
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.backups import ReadBackup, Section
+from redpaxos.protocol.messages.log import EraseEntries, ReadSelection, ReadSlots, Selection
+from redpaxos.protocol.messages.wire import ReadLog, Submit
+from redpaxos.protocol.store.formats import RELEASE
+from redpaxos.protocol.values import Command
 from redpaxos.simulation.scenarios.plan import CHANNELS
 from redpaxos.transport.base import TransportError
 from tests.simulation.erasures.hiding import WITH_ERASED, replica_actor

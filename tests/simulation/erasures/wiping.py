@@ -8,11 +8,11 @@ again after the wipe has begun.
 import zlib
 from collections import Counter
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.slots.batch import decode_batch
-from redpaxos.paxos.slots.forms import Form, form_by_header, purge_mark
-from redpaxos.paxos.storage.records import Learned, Purged, Repaired, Truncated, Voted
-from redpaxos.paxos.values import ERASED
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.slots.batch import decode_batch
+from redpaxos.protocol.slots.forms import Form, form_by_header, purge_mark
+from redpaxos.protocol.store.records import Learned, Purged, Repaired, Truncated, Voted
+from redpaxos.protocol.values import ERASED
 from redpaxos.simulation.world.disks import SimulatedStorage
 from redpaxos.simulation.world.file_system import read_files
 from redpaxos.simulation.world.real_stores import RealStoreDisk

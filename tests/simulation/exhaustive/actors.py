@@ -10,16 +10,16 @@ from typing import Any
 
 from msgspec import Struct
 
-from redpaxos.paxos.ballot import Ballot
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.proposer import Proposer
 from redpaxos.paxos.consensus.proposer_phases import Leading
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
-from redpaxos.paxos.errors import InvariantViolation, StaleStoreError
-from redpaxos.paxos.messages.local import Chosen, Expired, Message, Propose, StartCampaign
-from redpaxos.paxos.messages.wire import Accept, Nack, Prepare
-from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import RoleGroup
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS
+from redpaxos.protocol.errors import InvariantViolation, StaleStoreError
+from redpaxos.protocol.messages.local import Chosen, Expired, Message, Propose, StartCampaign
+from redpaxos.protocol.messages.wire import Accept, Nack, Prepare
+from redpaxos.replica.execution.replica import Replica
 from redpaxos.tracing.ladder import describe_value
 from tests.simulation.exhaustive.case import Case
 from tests.simulation.scripted.actor_checker import ActorChecker, Fact

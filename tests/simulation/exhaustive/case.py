@@ -4,19 +4,19 @@ from functools import partial
 
 from msgspec import Struct
 
-from redpaxos.paxos import assembly
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.consensus.decision_broadcaster import DecisionBroadcaster
 from redpaxos.paxos.consensus.decree_proposer import BACK_OFF
 from redpaxos.paxos.consensus.learner import Learner
 from redpaxos.paxos.consensus.proposer import RETRY, Proposer
-from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.groups import LOG, decree_group, is_decree
-from redpaxos.paxos.replica.replica import Replica
 from redpaxos.paxos.role_group import Role, RoleGroup
-from redpaxos.paxos.slots.batch import decode_batch
-from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.errors import InvariantViolation
+from redpaxos.protocol.groups import LOG, decree_group, is_decree
+from redpaxos.protocol.slots.batch import decode_batch
+from redpaxos.protocol.store.reader import StoreReader
+from redpaxos.protocol.values import Command
+from redpaxos.replica import assembly
+from redpaxos.replica.execution.replica import Replica
 from tests.helpers import node_context
 from tests.simulation.scripted.role_driver import FirstOwner, RoleDriver
 
@@ -27,7 +27,7 @@ CHECKS = frozenset(("agreement", "validity", "one value a ballot", "promise"))
 class Case(Struct, frozen=True):
     """A small system and its bounds.
 
-    It has the real roles of paxos/assembly.py, without elections and client requests.
+    It has the real roles of replica/assembly.py, without elections and client requests.
     """
 
     group: str = decree_group("case")

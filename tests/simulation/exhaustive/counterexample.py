@@ -4,7 +4,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from redpaxos.paxos.messages.local import Expired, StartCampaign
+from redpaxos.protocol.messages.local import Expired, StartCampaign
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Remark, Row, describe, draw
 from tests.simulation.exhaustive.actors import Event, Received
 

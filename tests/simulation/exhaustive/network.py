@@ -12,8 +12,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import Any
 
-from redpaxos.paxos.messages.local import Chosen
-from redpaxos.paxos.messages.wire import Nack
+from redpaxos.protocol.messages.local import Chosen
+from redpaxos.protocol.messages.wire import Nack
 from tests.simulation.exhaustive.actors import Actors, Event, Received, State
 from tests.simulation.exhaustive.verdict import chosen_by_votes
 from tests.simulation.scripted.actor_checker import Fact

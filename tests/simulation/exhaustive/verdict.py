@@ -6,7 +6,7 @@ acceptors wrote, not from what learners believe. Lamport, "Paxos Made Simple", s
 
 from collections.abc import Collection, Iterable, Iterator
 
-from redpaxos.paxos.ballot import Ballot
+from redpaxos.protocol.ballot import Ballot
 from redpaxos.tracing.ladder import describe_ballot, describe_value
 from tests.simulation.scripted.actor_checker import Fact
 

@@ -6,17 +6,17 @@ that use too. A replica that continues after such a use is unconfirmed until it 
 
 from random import Random
 
-from redpaxos.paxos.errors import MissingMachineError
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Restore, encode
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.machines.loading import LOADER, Image, LoadPiece
-from redpaxos.paxos.messages.local import Chosen
-from redpaxos.paxos.replica.executor import Executor
-from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.storage.records import Learned
-from redpaxos.paxos.values import Batch, ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.machines.loading import LOADER, Image, LoadPiece
+from redpaxos.protocol.errors import MissingMachineError
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.keys import KEY_VALUE, Restore, encode
+from redpaxos.protocol.messages.local import Chosen
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.store.records import Learned
+from redpaxos.protocol.values import Batch, ClassChange, DigestRequest, MajorityDigest, OpenSession, Operations, Upgrade
+from redpaxos.replica.execution.executor import Executor
+from redpaxos.replica.execution.replica import Replica
 from tests.helpers.machines import Sum
 from tests.helpers.node_context import FIRST, empty_store
 from tests.simulation.models.verdict import Verdict, differs

@@ -3,16 +3,16 @@
 from random import Random
 from unittest.mock import patch
 
-from redpaxos.paxos.machines.kv import messages as kv
-from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
-from redpaxos.paxos.releases import RECORD_QUOTA_RELEASE
+from redpaxos.machines.kv.hidden import RECORD_PREFIX
+from redpaxos.protocol.messages import keys as kv
+from redpaxos.protocol.releases import RECORD_QUOTA_RELEASE
 from redpaxos.simulation.checkers.quota_model import CheckedStore
 from tests.simulation.models.verdict import Verdict, differs
 
 _ROUND_COUNT = 12
 
 
-@patch("redpaxos.paxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1000)
+@patch("redpaxos.machines.kv.quota.MIN_RECORD_LIMIT_BYTES", 1000)
 def record_quotas(seed):
     """Each round sets a quota and writes many keys and records. Then it may delete them, or load a snapshot."""
     rng = Random(f"record quotas {seed}")

@@ -6,15 +6,15 @@ above the restore's last bound.
 
 from random import Random
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv import messages as kv
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.messages.local import Chosen
-from redpaxos.paxos.replica.replica import Replica
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.storage.formats import RELEASE
-from redpaxos.paxos.values import Command, OpenSession, Operations, Upgrade
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages import keys as kv
+from redpaxos.protocol.messages.local import Chosen
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.store.formats import RELEASE
+from redpaxos.protocol.values import Command, OpenSession, Operations, Upgrade
 from redpaxos.recipes.keys import prefix_of
+from redpaxos.replica.execution.replica import Replica
 from tests.helpers.node_context import FIRST, empty_store
 from tests.simulation.models.verdict import Verdict, differs
 

@@ -7,11 +7,11 @@ several actors do together, with the facts from here.
 
 from msgspec import Struct
 
-from redpaxos.paxos.ballot import ZERO, Ballot
 from redpaxos.paxos.consensus.acceptor import Acceptor
-from redpaxos.paxos.effects import Effects
-from redpaxos.paxos.messages.local import Chosen, Message
-from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare, Promise, WireMessage
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.effects import Effects
+from redpaxos.protocol.messages.local import Chosen, Message
+from redpaxos.protocol.messages.wire import Accept, Accepted, Prepare, Promise, WireMessage
 from redpaxos.tracing.ladder import describe_ballot
 
 

@@ -18,20 +18,20 @@ from functools import partial
 
 from msgspec import Struct
 
-from redpaxos.paxos import assembly
-from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.consensus.acceptor import Acceptor
 from redpaxos.paxos.context import NodeContext
-from redpaxos.paxos.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS, Effects, Send
-from redpaxos.paxos.errors import InvariantViolation
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Found, Get, KeyValueCommand, decode_result, encode
 from redpaxos.paxos.membership.admission import LISTEN, Admission
-from redpaxos.paxos.messages.local import Begin, Executed, Expired, Message, Propose, StartCampaign
-from redpaxos.paxos.messages.reads import Answer, Read
-from redpaxos.paxos.messages.wire import Outcome, OutcomeKind, Submit, WireMessage
 from redpaxos.paxos.role_group import RoleGroup
-from redpaxos.paxos.storage.reader import StoreReader
-from redpaxos.paxos.values import CloseSession, Command, OpenSession, Operations
+from redpaxos.protocol.ballot import ZERO
+from redpaxos.protocol.effects import ACCEPTORS, EVERYONE, LEARNERS, PROPOSERS, Effects, Send
+from redpaxos.protocol.errors import InvariantViolation
+from redpaxos.protocol.messages.keys import KEY_VALUE, Found, Get, KeyValueCommand, decode_result, encode
+from redpaxos.protocol.messages.local import Begin, Executed, Expired, Message, Propose, StartCampaign
+from redpaxos.protocol.messages.reads import Answer, Read
+from redpaxos.protocol.messages.wire import Outcome, OutcomeKind, Submit, WireMessage
+from redpaxos.protocol.store.reader import StoreReader
+from redpaxos.protocol.values import CloseSession, Command, OpenSession, Operations
+from redpaxos.replica import assembly
 from redpaxos.tracing.ladder import ActorEvent, Arrow, Remark, Row, describe, describe_value, draw
 from tests.helpers import node_context
 from tests.simulation.exhaustive.case import CHECKS

@@ -6,7 +6,7 @@ import pytest
 
 from redpaxos.actors import Acceptor, Learner, Network, Proposer
 from redpaxos.event_loop.incoming.own_channel import OWN_CHANNEL
-from redpaxos.paxos.effects import StartTimer
+from redpaxos.protocol.effects import StartTimer
 from redpaxos.transport.plugins import supervised
 from tests.helpers.cluster import eventually
 from tests.helpers.ready_probe import has_answer

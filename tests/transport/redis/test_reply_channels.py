@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from redpaxos.channels.names import Channels
-from redpaxos.paxos.published.channels import CHOSEN, reply_channel
+from redpaxos.protocol.published.channels import CHOSEN, reply_channel
 from redpaxos.transport.base import TransportError
 from redpaxos.transport.custom import completed
 from redpaxos.transport.open import open_transport

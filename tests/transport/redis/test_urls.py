@@ -6,7 +6,7 @@ import pytest
 import redis
 
 from redpaxos.config.options import read_config
-from redpaxos.paxos.errors import ConfigurationError
+from redpaxos.protocol.errors import ConfigurationError
 from redpaxos.transport.base import TransportUrlError
 from redpaxos.transport.redis.urls import find_addresses, parse_url
 

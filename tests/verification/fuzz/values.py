@@ -9,8 +9,8 @@ from typing import Annotated, Any
 
 from msgspec import Meta, Struct
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.wire import WireMessage
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.wire import WireMessage
 
 _LIMIT = 2**62
 _MESSAGES = typing.get_args(WireMessage)

@@ -55,7 +55,7 @@ CASES = (
     LOG_OF_TWO,
     FORGETFUL,
 )
-SEARCHED = ("paxos.consensus.", "paxos.replica.replica", "paxos.replica.snapshots", "paxos.quorum")
+SEARCHED = ("paxos.consensus.", "replica.execution.replica", "replica.execution.snapshots", "protocol.quorum")
 """The search runs only these roles, so it skips mutants elsewhere."""
 CLIENTS = ("locks.", "once.", "recipes.")
 """Only the simulation of the recipes runs these modules."""
@@ -75,58 +75,61 @@ def _by_name(*features: Feature) -> dict[str, Feature]:
     return {feature.run.__name__: feature for feature in features}
 
 
-_PAGES = "paxos.requests.log_pages"
-_WIPES = ("actors.cycles.wipe_driver", "paxos.replica.wiper")
+_CORE = ("protocol.", "machines.", "paxos.", "replica.")
+_PAGES = "replica.requests.log_pages"
+_WIPES = ("actors.cycles.wipe_driver", "replica.execution.wiper")
 # The seeds of a directed run differ in little but their timing, so a few are enough.
 _directed = partial(Feature, seed_count=24)
 DIRECTED = _by_name(
-    _directed(backups.overtaken_backups, ("admin.backup.", "paxos.requests.backups")),
-    _directed(chains.chains_beside_releases, ("paxos.requests.commands", "rpc.each")),
-    _directed(chains.chains_through_failovers, ("paxos.requests.commands", "rpc.each")),
+    _directed(backups.overtaken_backups, ("admin.backup.", "replica.requests.backups")),
+    _directed(chains.chains_beside_releases, ("replica.requests.commands", "rpc.each")),
+    _directed(chains.chains_through_failovers, ("replica.requests.commands", "rpc.each")),
     _directed(clocks.unconfirmed_correction, ("paxos.consensus.majority_clock",)),
     _directed(erasures.erasure_lost_during_a_backup, ("admin.backup.",)),
     _directed(erasures.free_pages, (*_WIPES, "actors.storage.")),
-    _directed(erasures.outdated_heartbeat, ("paxos.replica.erasure_barrier",)),
-    _directed(erasures.recovered_erasure, ("paxos.replica.erasure_barrier",)),
-    _directed(erasures.partly_trimmed_slot, ("paxos.slots.", "paxos.replica.reducer")),
+    _directed(erasures.outdated_heartbeat, ("replica.execution.erasure_barrier",)),
+    _directed(erasures.recovered_erasure, ("replica.execution.erasure_barrier",)),
+    _directed(erasures.partly_trimmed_slot, ("protocol.slots.", "replica.execution.reducer")),
     _directed(erasures.poll_behind_a_trim, (_PAGES,)),
     _directed(erasures.poll_behind_an_erasure, (_PAGES,)),
-    _directed(erasures.repairs_between_wipes, (*_WIPES, "paxos.scrub.")),
+    _directed(erasures.repairs_between_wipes, (*_WIPES, "replica.scrub.")),
     _directed(erasures.returning_learner, ("client.wiping",)),
     _directed(erasures.stale_reads, (_PAGES, "rpc.log_reader", "rpc.selection_reader")),
-    _directed(erasures.unannounced_erasure, ("paxos.replica.erasure_barrier",)),
+    _directed(erasures.unannounced_erasure, ("replica.execution.erasure_barrier",)),
     _directed(erasures.undeleted_votes, _WIPES),
     _directed(erasures.votes_beyond_the_log, _WIPES),
     _directed(producers.resumed_producers, ("rpc.producer",)),
     _directed(restores.poll_before_a_restore, (_PAGES,)),
-    _directed(restores.restart_during_a_restore, ("paxos.replica.executor",)),
-    _directed(restores.stalled_restore, ("paxos.requests.restore_gate",)),
+    _directed(restores.restart_during_a_restore, ("replica.execution.executor",)),
+    _directed(restores.stalled_restore, ("replica.requests.restore_gate",)),
 )
 MODELS = _by_name(
-    Feature(missing_machines, ("paxos.replica.", "paxos.machines.loading")),
-    Feature(record_quotas, ("paxos.machines.kv.",)),
-    Feature(restored_state, ("paxos.machines.kv.", "paxos.replica.executor")),
+    Feature(missing_machines, ("replica.execution.", "machines.loading")),
+    Feature(record_quotas, ("machines.kv.",)),
+    Feature(restored_state, ("machines.kv.", "replica.execution.executor")),
 )
 FEATURES = {
     **DIRECTED,
     **MODELS,
-    "answers": Feature(run_takeovers, ("paxos.requests.", "paxos.replica.replica", "rpc.merging"), seed_count=300),
-    "bottlenecks": Feature(run_bottleneck, ("paxos.retry",)),
+    "answers": Feature(
+        run_takeovers, ("replica.requests.", "replica.execution.replica", "rpc.merging"), seed_count=300
+    ),
+    "bottlenecks": Feature(run_bottleneck, ("protocol.retry",)),
     "clocks": Feature(
         lambda seed: ClockSimulation(plan_with_wrong_clocks(seed)).run(), ("paxos.consensus.majority_clock",)
     ),
     "delays": Feature(
         run_delays,
-        ("paxos.requests.delays", "paxos.requests.id_lookups", "paxos.machines.kv.delays", "paxos.replica.appender"),
+        ("replica.requests.delays", "replica.requests.id_lookups", "machines.kv.delays", "replica.execution.appender"),
     ),
-    "erasures": Feature(run_erasures, ("paxos.", "actors.cycles.wipe_driver", "actors.storage.", "client.")),
+    "erasures": Feature(run_erasures, (*_CORE, "actors.cycles.wipe_driver", "actors.storage.", "client.")),
     "handovers": Feature(
         run_handover,
-        ("paxos.requests.anonymous_copies", "paxos.requests.bookmarks", "paxos.election.leadership_transfer"),
+        ("replica.requests.anonymous_copies", "replica.requests.bookmarks", "paxos.election.leadership_transfer"),
     ),
-    "restores": Feature(run_on_slow_links, ("paxos.",)),
-    "reduced": Feature(lambda seed: run_checked(seed)[0], ("paxos.",)),
-    "streams": Feature(lambda seed: run(plan=plan_on_disk(seed)), ("paxos.", "actors.storage.")),
+    "restores": Feature(run_on_slow_links, _CORE),
+    "reduced": Feature(lambda seed: run_checked(seed)[0], _CORE),
+    "streams": Feature(lambda seed: run(plan=plan_on_disk(seed)), (*_CORE, "actors.storage.")),
     "workers": Feature(run_workers, ("consumers.",), seed_count=1000),
 }
 

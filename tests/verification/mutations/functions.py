@@ -84,7 +84,7 @@ def find_function(name: str, package: Path = PRODUCT) -> Function:
 
 @cache
 def _modules(package: Path) -> dict[str, str]:
-    """Return the source of each module, by import name. `paxos/` and similar folders are symlinks."""
+    """Return the source of each module, by import name. `actors/` and `transport/` are symlinks."""
     texts = {}
     for folder, _, _ in os.walk(package, followlinks=True):
         for path in sorted(Path(folder).glob("*.py")):

@@ -3,9 +3,9 @@
 import pytest
 
 from redpaxos.paxos.consensus.acceptor import Acceptor
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.messages.wire import Accept, Accepted, Prepare
-from redpaxos.paxos.quorum import majority
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.wire import Accept, Accepted, Prepare
+from redpaxos.protocol.quorum import majority
 from tests.helpers.node_context import COMPETING_BALLOT, FIRST, empty_store
 from tests.verification.mutations.catalogue.all import BY_NAME, EQUIVALENT, MUTANTS, PAIRS
 from tests.verification.mutations.mutant import Mutant, mutated

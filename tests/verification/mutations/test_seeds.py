@@ -2,7 +2,7 @@
 
 import pytest
 
-from redpaxos.paxos.quorum import majority
+from redpaxos.protocol.quorum import majority
 from tests.verification.mutations import seeds
 from tests.verification.mutations.seeds import Seed, catch
 

@@ -21,9 +21,9 @@ import msgspec
 import redis
 
 from redpaxos.errors import UndecidedError
-from redpaxos.paxos.groups import LOG, decree_name
-from redpaxos.paxos.headers import bare
-from redpaxos.paxos.values import Append, Entry, Part
+from redpaxos.protocol.groups import LOG, decree_name
+from redpaxos.protocol.headers import bare
+from redpaxos.protocol.values import Append, Entry, Part
 from redpaxos.simulation.checkers.answers import Answer, AnswerHistory, Proposal, is_settled, wrong_answers
 from redpaxos.simulation.clients.client import append_payload, group_of, json_payload
 from redpaxos.simulation.scenarios.targeted.answers import FEATURES, LOW_VALUE_BYTES, ProposalWorkload

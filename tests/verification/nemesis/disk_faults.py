@@ -18,7 +18,7 @@ from random import Random
 from typing import Any, NamedTuple
 
 from redpaxos.node import NodeConfig, disk_stores
-from redpaxos.paxos.ballot import Ballot
+from redpaxos.protocol.ballot import Ballot
 from tests.verification.nemesis.hosts import REPOSITORY
 from tests.verification.nemesis.life import CLUSTER, NODE, run_and_report
 

@@ -17,7 +17,7 @@ from msgspec import Struct
 
 from redpaxos.client import Client
 from redpaxos.kv import Put
-from redpaxos.paxos.machines.kv.messages import KeyValueResult
+from redpaxos.protocol.messages.keys import KeyValueResult
 from tests.verification.nemesis.arena import BACK_SECONDS, REDIS, Arena, Round, victims_of
 from tests.verification.nemesis.kills import BACK_AFTER_KILL_SECONDS, freeze
 from tests.verification.nemesis.network_faults import NETWORK_FAULTS, WHO, inject

@@ -11,7 +11,7 @@ from pathlib import Path
 from random import Random
 
 from redpaxos.admin.health import Health
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.store.formats import RELEASE
 from tests.helpers.cluster import Cluster, eventually
 from tests.helpers.member_changes import REJOINS, WAITS, await_voters, listed, run
 from tests.verification.nemesis.arena import Arena, Round, victims_of

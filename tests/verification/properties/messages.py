@@ -8,9 +8,9 @@ from functools import partial
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.values import Batch
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.values import Batch
 from tests.verification.fuzz.values import draw
 
 

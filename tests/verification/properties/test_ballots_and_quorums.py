@@ -5,9 +5,9 @@ from itertools import combinations
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.ballot import ZERO, Ballot
-from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.quorum import Quorum, flexible, majority
+from redpaxos.protocol.ballot import ZERO, Ballot
+from redpaxos.protocol.errors import ConfigurationError
+from redpaxos.protocol.quorum import Quorum, flexible, majority
 from tests.verification.properties.messages import BALLOTS, NAMES
 
 MEMBERS = st.sets(st.text("abcdefg", min_size=1, max_size=2), min_size=1, max_size=6).map(sorted)

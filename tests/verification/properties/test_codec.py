@@ -8,11 +8,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.errors import InvariantViolation, MalformedError
-from redpaxos.paxos.messages.codec import WIRE_VERSION, Codec, Envelope
-from redpaxos.paxos.messages.wire import WireMessage
-from redpaxos.paxos.slots.batch import decode_batch, encode_batch
-from redpaxos.paxos.values import Batch
+from redpaxos.protocol.errors import InvariantViolation, MalformedError
+from redpaxos.protocol.messages.codec import WIRE_VERSION, Codec, Envelope
+from redpaxos.protocol.messages.wire import WireMessage
+from redpaxos.protocol.slots.batch import decode_batch, encode_batch
+from redpaxos.protocol.values import Batch
 from tests.verification.properties.messages import BATCHES, ENVELOPES
 
 CODECS = [Codec("demo"), Codec("demo", b"secret")]

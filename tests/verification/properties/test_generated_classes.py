@@ -6,7 +6,7 @@ from collections import Counter
 import pytest
 from msgspec.msgpack import decode
 
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.store.formats import RELEASE
 from tests.helpers.stores import SAMPLES
 from tests.verification.properties.classes.comparing import AUDIT, CALLS, Comparison, draw, failure_of, report
 from tests.verification.properties.classes.sources import TABLES

@@ -8,13 +8,13 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.errors import MalformedError
-from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.published.announcements import chosen, malformed, rejection
-from redpaxos.paxos.published.json_text import check_json
-from redpaxos.paxos.published.parsing import parse_proposal
-from redpaxos.paxos.values import Command, Entry
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.errors import MalformedError
+from redpaxos.protocol.groups import LOG, decree_group
+from redpaxos.protocol.published.announcements import chosen, malformed, rejection
+from redpaxos.protocol.published.json_text import check_json
+from redpaxos.protocol.published.parsing import parse_proposal
+from redpaxos.protocol.values import Command, Entry
 
 TEXT = st.text(st.characters(exclude_categories=["Cs"]), max_size=20)
 SPACE = st.text(" \t\n\r", max_size=3)

@@ -5,10 +5,10 @@ import re
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.machines.kv.messages import Add, Append, ClaimFree, Delete, Free, Put, Range, appended_key, encode
-from redpaxos.paxos.machines.kv.store import KeyValue
-from redpaxos.paxos.releases import CLAIM_RELEASE
-from tests.paxos.machines.kv.stores import UpgradedStore
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.protocol.messages.keys import Add, Append, ClaimFree, Delete, Free, Put, Range, appended_key, encode
+from redpaxos.protocol.releases import CLAIM_RELEASE
+from tests.machines.kv.stores import UpgradedStore
 
 # Some of these sort between a key and its claims.
 keys = st.sampled_from(["a", "a-", "a/", "a/claim/", "ab", "b"])

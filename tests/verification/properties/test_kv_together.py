@@ -3,8 +3,8 @@
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.machines.kv.messages import Append, CompareAndSet, Delete, Get, Put, encode
-from redpaxos.paxos.machines.kv.store import KeyValue
+from redpaxos.machines.kv.store import KeyValue
+from redpaxos.protocol.messages.keys import Append, CompareAndSet, Delete, Get, Put, encode
 
 keys = st.sampled_from(["a", "b", "ab"])
 values = st.binary(max_size=3)

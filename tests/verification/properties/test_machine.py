@@ -16,14 +16,14 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 
-from redpaxos.paxos.ballot import ZERO
 from redpaxos.paxos.consensus.catch_up import CATCH_UP
 from redpaxos.paxos.consensus.decree_proposer import BACK_OFF
 from redpaxos.paxos.consensus.proposer import RETRY
-from redpaxos.paxos.groups import LOG, decree_group, is_decree
-from redpaxos.paxos.messages.local import Expired, FindDecision, Propose, StartCampaign, StepDown
-from redpaxos.paxos.quorum import Quorum, majority
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.ballot import ZERO
+from redpaxos.protocol.groups import LOG, decree_group, is_decree
+from redpaxos.protocol.messages.local import Expired, FindDecision, Propose, StartCampaign, StepDown
+from redpaxos.protocol.quorum import Quorum, majority
+from redpaxos.protocol.values import Command
 from tests.verification.properties.world import ACCEPTOR_NAMES, PROPOSER_NAMES, World
 
 THOROUGH = os.environ.get("REDPAXOS_HYPOTHESIS") == "thorough"

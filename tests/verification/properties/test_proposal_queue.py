@@ -5,10 +5,10 @@ from itertools import chain
 from hypothesis import given
 from hypothesis import strategies as st
 
-from redpaxos.paxos.ballot import END_SLOT, Ballot
 from redpaxos.paxos.consensus.proposal_queue import ProposalQueue
-from redpaxos.paxos.slots.batch import action_size, decode_batch, encode_batch
-from redpaxos.paxos.values import Action, Command, Operations, merge_operations
+from redpaxos.protocol.ballot import END_SLOT, Ballot
+from redpaxos.protocol.slots.batch import action_size, decode_batch, encode_batch
+from redpaxos.protocol.values import Action, Command, Operations, merge_operations
 
 FIRST = Ballot(1, "p1")
 BODIES = st.lists(st.binary(max_size=30), min_size=1, max_size=20).map(tuple)

@@ -3,8 +3,8 @@
 from msgspec.structs import replace
 
 from redpaxos.channels.names import Channels
-from redpaxos.paxos.errors import MalformedError
-from redpaxos.paxos.messages.codec import FLAGS, SHORT_FLAGS, Envelope
+from redpaxos.protocol.errors import MalformedError
+from redpaxos.protocol.messages.codec import FLAGS, SHORT_FLAGS, Envelope
 from redpaxos.simulation.runs.simulation import Simulation
 from redpaxos.simulation.scenarios.limits import overridden
 from redpaxos.simulation.scenarios.plan import Plan

@@ -14,12 +14,12 @@ import redis
 from msgspec.structs import replace
 
 from redpaxos.client import Client
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.errors import MalformedError
-from redpaxos.paxos.groups import LOG, decree_group
-from redpaxos.paxos.messages.codec import Codec, Envelope
-from redpaxos.paxos.slots.batch import encode_batch
-from redpaxos.paxos.values import Command
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.errors import MalformedError
+from redpaxos.protocol.groups import LOG, decree_group
+from redpaxos.protocol.messages.codec import Codec, Envelope
+from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.values import Command
 from redpaxos.simulation.scenarios.plan import Plan
 from tests.helpers.cluster import ACTORS, MEMBERS, Cluster
 from tests.helpers.histories import Chronicle

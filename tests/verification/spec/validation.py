@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from redpaxos.paxos.quorum import majority
+from redpaxos.protocol.quorum import majority
 from tests.verification.spec.tlc import check
 from tests.verification.spec.wire import Event, Names
 

@@ -10,9 +10,9 @@ from typing import Any
 
 from msgspec import Struct
 
-from redpaxos.paxos.ballot import END_SLOT, Ballot
-from redpaxos.paxos.messages.codec import Envelope
-from redpaxos.paxos.messages.wire import (
+from redpaxos.protocol.ballot import END_SLOT, Ballot
+from redpaxos.protocol.messages.codec import Envelope
+from redpaxos.protocol.messages.wire import (
     Accept,
     Accepted,
     ChosenPage,
@@ -23,8 +23,8 @@ from redpaxos.paxos.messages.wire import (
     VotesPage,
     WireMessage,
 )
-from redpaxos.paxos.slots.batch import decode_batch
-from redpaxos.paxos.storage.truncated_slots import assign_slots
+from redpaxos.protocol.slots.batch import decode_batch
+from redpaxos.protocol.store.truncated_slots import assign_slots
 
 _EVER = 10**9
 Order = tuple[Ballot, float]

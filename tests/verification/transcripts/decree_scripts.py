@@ -3,7 +3,7 @@
 The real roles pass, while the mutant listed next to each script in test_transcripts.py fails.
 """
 
-from redpaxos.paxos.groups import decree_group
+from redpaxos.protocol.groups import decree_group
 from tests.simulation.scripted.scripted_cluster import ScriptedCluster
 
 COLOUR = decree_group("colour")

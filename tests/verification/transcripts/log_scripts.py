@@ -1,6 +1,6 @@
 """Scripted schedules for a log, with leader changes at the worst moments."""
 
-from redpaxos.paxos.groups import LOG
+from redpaxos.protocol.groups import LOG
 from tests.simulation.scripted.scripted_cluster import ScriptedCluster
 
 

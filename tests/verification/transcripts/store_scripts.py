@@ -1,7 +1,7 @@
 """Scripted schedules for the key-value store: reads and writes through a deposed leader, or under a lost lock."""
 
-from redpaxos.paxos.groups import LOG
-from redpaxos.paxos.machines.kv.messages import CompareAndSet, Condition, Delete, Put, Subject, Transaction
+from redpaxos.protocol.groups import LOG
+from redpaxos.protocol.messages.keys import CompareAndSet, Condition, Delete, Put, Subject, Transaction
 from tests.simulation.scripted.scripted_cluster import ScriptedCluster
 from tests.verification.transcripts.log_scripts import elect
 

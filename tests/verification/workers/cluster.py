@@ -9,13 +9,13 @@ from msgspec.structs import replace
 
 from redpaxos.errors import HistoryLostError, NotDoneError, OutcomeUnknownError
 from redpaxos.locks.claims import guard_for
-from redpaxos.paxos.ballot import Ballot
-from redpaxos.paxos.machines.kv.conditions import holds
-from redpaxos.paxos.machines.kv.consumers import CLAIMS, SHARD_COUNT, SHARED, STREAM_KEYS, shard_of
-from redpaxos.paxos.machines.kv.hidden import CONSUMER_PREFIX
-from redpaxos.paxos.machines.kv.messages import Branch, Change, Delete, Item, Put, Transaction
-from redpaxos.paxos.machines.kv.quota import NO_ROOM
-from redpaxos.paxos.values import ERASED, Entry
+from redpaxos.machines.kv.conditions import holds
+from redpaxos.machines.kv.consumers import CLAIMS, SHARD_COUNT, SHARED, STREAM_KEYS, shard_of
+from redpaxos.machines.kv.hidden import CONSUMER_PREFIX
+from redpaxos.machines.kv.quota import NO_ROOM
+from redpaxos.protocol.ballot import Ballot
+from redpaxos.protocol.messages.keys import Branch, Change, Delete, Item, Put, Transaction
+from redpaxos.protocol.values import ERASED, Entry
 from redpaxos.rpc.refusals import OverQuotaError
 from tests.verification.workers.loop import Bell, Process
 

@@ -21,8 +21,8 @@ import msgspec
 
 from redpaxos import GiveUp, Retry
 from redpaxos.consumers.failures import DEATHS
-from redpaxos.paxos.machines.kv.consumers import STREAM_KEYS, Kind, Straggler
-from redpaxos.paxos.machines.kv.stored_consumers import consumers_in
+from redpaxos.machines.kv.consumers import STREAM_KEYS, Kind, Straggler
+from redpaxos.machines.kv.stored_consumers import consumers_in
 
 RECENT_SECONDS = 2.5
 """How long a worker may take to commit an outcome, or to follow an operator."""

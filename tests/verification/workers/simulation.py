@@ -29,7 +29,7 @@ from redpaxos.consumers.redaction import Gone, redact_consumers
 from redpaxos.consumers.schedule import Schedule
 from redpaxos.consumers.worker import Worker
 from redpaxos.errors import NotDoneError, RejectedError
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Kind, Record, Shard
+from redpaxos.machines.kv.consumers import SHARD_COUNT, STREAM_KEYS, Kind, Record, Shard
 from redpaxos.rpc.futures import Reply
 from redpaxos.simulation.scenarios.limits import overridden
 from tests.simulation.models.verdict import Verdict

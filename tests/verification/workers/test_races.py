@@ -3,7 +3,7 @@
 from random import Random
 
 from redpaxos.consumers.keys import ConsumerKeys
-from redpaxos.paxos.machines.kv.consumers import SHARD_COUNT, Record, Shard, Straggler
+from redpaxos.machines.kv.consumers import SHARD_COUNT, Record, Shard, Straggler
 from tests.verification.workers.cluster import NAME, Claim, Store
 from tests.verification.workers.loop import Loop, Process
 

@@ -11,9 +11,9 @@ from random import Random
 from msgspec.structs import replace
 
 from redpaxos.node import ROLES
-from redpaxos.paxos.ephemeral import SUFFIX_BYTES, SUFFIX_START
-from redpaxos.paxos.headers import bare, with_headers
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.ephemeral import SUFFIX_BYTES, SUFFIX_START
+from redpaxos.protocol.headers import bare, with_headers
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import RETIRED
 from redpaxos.simulation.scenarios.plan import LEADER, ClientPlan, Fault, LinkPlan, NodePlan, PartPlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.sequential import with_general_paths

@@ -7,7 +7,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Put, encode
+from redpaxos.protocol.messages.keys import KEY_VALUE, Put, encode
 from redpaxos.simulation.scenarios.fault_kinds import (
     COPIES,
     EMPTIED,

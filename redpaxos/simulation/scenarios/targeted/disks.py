@@ -16,8 +16,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.members import first_ballot_owner
-from redpaxos.paxos.quorum import majority
+from redpaxos.protocol.members import first_ballot_owner
+from redpaxos.protocol.quorum import majority
 from redpaxos.simulation.scenarios.fault_kinds import BEFORE, ERROR, FLIPPED
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, LinkPlan, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.dueling_proposers import DUELS, with_short_timeouts

@@ -13,9 +13,9 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, Get, Put, encode
-from redpaxos.paxos.quorum import majority
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.messages.keys import KEY_VALUE, Get, Put, encode
+from redpaxos.protocol.quorum import majority
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.scenarios.plan import (
     CATCH_UP_ASKS,
     LEADER,

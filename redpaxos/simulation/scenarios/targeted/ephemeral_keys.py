@@ -7,7 +7,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.kv.messages import (
+from redpaxos.protocol.messages.keys import (
     KEY_VALUE,
     CompareAndSet,
     Delete,

@@ -7,7 +7,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.quorum import majority
+from redpaxos.protocol.quorum import majority
 from redpaxos.simulation.scenarios.fault_kinds import SNAPSHOT_LOST
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, NodePlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.upgrades import upgraded
@@ -18,7 +18,7 @@ _SECOND_DAYS = 1 / (24 * 60 * 60)
 _RUN_SHARE = 0.04
 # The number of client sets to draw, to make the log long.
 _WORK_ROUNDS = 3
-_TRANSFER = "redpaxos.paxos.replica.snapshot_transfer"
+_TRANSFER = "redpaxos.replica.execution.snapshot_transfer"
 
 
 def with_truncation(plan: Plan) -> Plan:
@@ -131,6 +131,6 @@ def forgetting(plan: Plan, rng: Random) -> Plan:
             verb = rng.choice(("decide", "forget"))
             requests.append(Request(at, verb, f"brief-{number % 2}", f"brief-{place}", b'"b%d"' % place, timeout=0.5))
     # The leader checks more often for entries to trim, so that it happens within a short run.
-    limits = (*plan.limits, ("redpaxos.paxos.requests.retention", "_CHECK_HEARTBEATS", rng.choice((1, 3))))
+    limits = (*plan.limits, ("redpaxos.replica.requests.retention", "_CHECK_HEARTBEATS", rng.choice((1, 3))))
     clients = (*plan.clients, ClientPlan("brief", tuple(requests), lane_count=3))
     return upgraded(replace(plan, settings=settings, limits=limits, clients=clients))

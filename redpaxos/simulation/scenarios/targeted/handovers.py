@@ -8,7 +8,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.scenarios.plan import ClientPlan, Fault, Handover, LinkPlan, NodePlan, PartPlan, Plan, Request
 from redpaxos.simulation.scenarios.targeted.sequential import with_general_paths
 

@@ -7,7 +7,7 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import ONE_CUT_OFF, OUTAGES
 from redpaxos.simulation.scenarios.plan import Fault, Plan
 

@@ -4,8 +4,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.machines.kv.hidden import RECORD_PREFIX
-from redpaxos.paxos.machines.kv.messages import KEY_VALUE, ExemptTransaction, Expiring, Put, SetQuota, encode
+from redpaxos.machines.kv.hidden import RECORD_PREFIX
+from redpaxos.protocol.messages.keys import KEY_VALUE, ExemptTransaction, Expiring, Put, SetQuota, encode
 from redpaxos.simulation.scenarios.plan import ClientPlan, Plan, Request
 
 _RUN_SHARE = 0.1

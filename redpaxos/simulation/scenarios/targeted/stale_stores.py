@@ -18,8 +18,8 @@ from random import Random
 
 from msgspec.structs import replace
 
-from redpaxos.paxos.quorum import majority
-from redpaxos.paxos.settings import Settings
+from redpaxos.protocol.quorum import majority
+from redpaxos.protocol.settings import Settings
 from redpaxos.simulation.scenarios.fault_kinds import (
     CLONED,
     COPIES,

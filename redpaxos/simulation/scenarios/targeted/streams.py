@@ -23,7 +23,7 @@ _RESTING_STREAMS = ("b", "b/1", "ä")
 _PREFIXES = ("a", "a/", "b", "1", "c")
 _SHARED_ID_COUNT = 4
 _CLOCK_STEPS_SECONDS = (-86_400.0, -2.0, -0.3, -0.01, 0.01, 0.3, 2.0, 86_400.0)
-_SELECTIONS = "redpaxos.paxos.requests.selections"
+_SELECTIONS = "redpaxos.replica.requests.selections"
 
 
 def with_streams(plan: Plan) -> Plan:

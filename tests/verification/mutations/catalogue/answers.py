@@ -2,7 +2,7 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-_VERDICTS = "tests/paxos/requests/test_verdicts.py"
+_VERDICTS = "tests/replica/requests/test_verdicts.py"
 _MERGING = "tests/rpc/test_merging.py"
 _PROOF = "a final answer needs proof"
 _ONE_OUTCOME = "a node proposes no copy whose earlier outcome it cannot see"
@@ -46,7 +46,7 @@ MUTANTS = (
         "message.value_bytes < self._settings.value_bytes",
         "False",
         _ONE_OUTCOME,
-        "tests/paxos/requests/test_size_limit.py"
+        "tests/replica/requests/test_size_limit.py"
         "::test_a_successor_that_has_missed_a_term_learns_its_limit_from_the_acceptors",
     ),
     Mutant(

@@ -96,7 +96,7 @@ MUTANTS = (
         "repeated=True",
         "repeated=False",
         "a publisher can tell a new entry from an earlier one",
-        "tests/paxos/requests/test_appends.py::test_a_retry_with_another_order_of_keys_and_other_headers_is_a_repeat",
+        "tests/replica/requests/test_appends.py::test_a_retry_with_another_order_of_keys_and_other_headers_is_a_repeat",
     ),
     Mutant(
         "a reused id is answered as a success",

@@ -2,8 +2,8 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-LOG = "tests/paxos/replica/test_log_digest.py::"
-STATE = "tests/paxos/replica/test_state_check.py::"
+LOG = "tests/replica/execution/test_log_digest.py::"
+STATE = "tests/replica/execution/test_state_check.py::"
 LOG_DIFFERS = LOG + "test_a_replica_whose_log_differs_stops_and_does_so_again_after_a_restart"
 
 MUTANTS = (
@@ -69,7 +69,7 @@ MUTANTS = (
         "self._replica.backup_holds.is_purge_paused(self._time.milliseconds)",
         "False",
         "a backup has the last version of every stream",
-        "tests/paxos/requests/test_backup_streams.py::"
+        "tests/replica/requests/test_backup_streams.py::"
         "test_a_version_that_is_superseded_during_a_backup_is_purged_only_after_it_was_read[1]",
     ),
 )

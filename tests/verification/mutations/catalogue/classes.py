@@ -3,7 +3,7 @@
 from tests.verification.mutations.mutant import Mutant
 
 VERSIONS = "tests/classes/test_class_versions.py::"
-QUEUES = "tests/paxos/requests/test_classes.py::"
+QUEUES = "tests/replica/requests/test_classes.py::"
 ON_ITS_STATE = "a change is applied only to the state on which its call ran"
 
 MUTANTS = (

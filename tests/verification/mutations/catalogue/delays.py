@@ -11,7 +11,7 @@ MUTANTS = (
         "self.is_delayed(command.id)",
         "False",
         "propose_each() appends nothing after a refused proposal",
-        "tests/paxos/requests/test_chains.py::test_nothing_follows_an_id_whose_delayed_value_is_being_released",
+        "tests/replica/requests/test_chains.py::test_nothing_follows_an_id_whose_delayed_value_is_being_released",
     ),
     Mutant(
         "a delayed value is forgotten once it is released",

@@ -2,9 +2,9 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-EPHEMERAL = "tests/paxos/machines/kv/test_ephemeral_keys.py::"
-OPERATIONS = "tests/paxos/requests/test_operations.py::"
-LEASES = "tests/paxos/replica/test_session_leases.py::"
+EPHEMERAL = "tests/machines/kv/test_ephemeral_keys.py::"
+OPERATIONS = "tests/replica/requests/test_operations.py::"
+LEASES = "tests/replica/execution/test_session_leases.py::"
 
 MUTANTS = (
     Mutant(
@@ -37,7 +37,7 @@ MUTANTS = (
         "session is not None and session.ends_at == ends_at",
         "session is not None",
         "a live client keeps what it holds",
-        "tests/paxos/replica/test_sessions.py::test_an_operation_keeps_its_session_alive",
+        "tests/replica/execution/test_sessions.py::test_an_operation_keeps_its_session_alive",
     ),
     Mutant(
         "a leader that did not know that another led ends sessions",
@@ -45,7 +45,7 @@ MUTANTS = (
         "case ExpireSession(session, ends_at) if is_current:",
         "case ExpireSession(session, ends_at):",
         "a live client keeps what it holds",
-        "tests/paxos/replica/test_executor.py::test_a_deposed_leader_that_does_not_know_it_ends_no_session",
+        "tests/replica/execution/test_executor.py::test_a_deposed_leader_that_does_not_know_it_ends_no_session",
     ),
     Mutant(
         "where nothing goes through the log no session ends",
@@ -117,6 +117,6 @@ MUTANTS = (
         "self._revision + 1",
         "self._revision",
         "whoever asked first is first",
-        "tests/paxos/machines/kv/test_store.py::test_an_appended_key_is_new_and_sorts_after_all_earlier_ones",
+        "tests/machines/kv/test_store.py::test_an_appended_key_is_new_and_sorts_after_all_earlier_ones",
     ),
 )

@@ -2,7 +2,7 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-STORE = "tests/paxos/machines/kv/test_lifetimes.py::"
+STORE = "tests/machines/kv/test_lifetimes.py::"
 
 MUTANTS = (
     Mutant(
@@ -59,6 +59,6 @@ MUTANTS = (
         "self._proposer.advance_clock()",
         "self._executor.sessions.clock",
         "a key's time left is true",
-        "tests/paxos/requests/test_key_expiry.py::test_an_idle_leader_reports_the_remaining_ttl_by_its_running_clock",
+        "tests/replica/requests/test_key_expiry.py::test_an_idle_leader_reports_the_remaining_ttl_by_its_running_clock",
     ),
 )

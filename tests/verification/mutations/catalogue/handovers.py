@@ -2,8 +2,8 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-_COPIES = "tests/paxos/requests/test_anonymous_copies.py"
-_BOOKMARKS = "tests/paxos/requests/test_bookmarks.py"
+_COPIES = "tests/replica/requests/test_anonymous_copies.py"
+_BOOKMARKS = "tests/replica/requests/test_bookmarks.py"
 _HANDOVER = "a planned handover neither loses nor doubles a proposal"
 
 MUTANTS = (

@@ -5,7 +5,7 @@ from tests.verification.mutations.mutant import Mutant
 UNIT = "tests/paxos/consensus/test_proposer.py::"
 DECREE = "tests/paxos/consensus/test_proposer_decree.py::"
 WINDOW = "tests/paxos/consensus/test_proposer_window.py::"
-CLOCK = "tests/paxos/replica/test_log_clock.py::"
+CLOCK = "tests/replica/execution/test_log_clock.py::"
 SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (

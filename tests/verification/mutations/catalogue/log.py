@@ -2,11 +2,11 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-REPLICA = "tests/paxos/replica/test_replica.py::"
-CONSISTENCY = "tests/paxos/replica/test_consistency_check.py::"
-EXECUTOR = "tests/paxos/replica/test_executor.py::"
-SESSIONS = "tests/paxos/replica/test_sessions.py::"
-LEASES = "tests/paxos/replica/test_session_leases.py::"
+REPLICA = "tests/replica/execution/test_replica.py::"
+CONSISTENCY = "tests/replica/execution/test_consistency_check.py::"
+EXECUTOR = "tests/replica/execution/test_executor.py::"
+SESSIONS = "tests/replica/execution/test_sessions.py::"
+LEASES = "tests/replica/execution/test_session_leases.py::"
 SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
@@ -73,7 +73,7 @@ MUTANTS = (
         "not digest.release_of(last.digest)",
         "False",
         "a snapshot is believed only if its digest holds",
-        "tests/paxos/storage/test_snapshot.py::test_a_snapshot_with_a_changed_byte_is_not_used",
+        "tests/protocol/store/test_snapshot.py::test_a_snapshot_with_a_changed_byte_is_not_used",
     ),
     Mutant(
         "a snapshot of what the log has lost is believed",
@@ -81,7 +81,7 @@ MUTANTS = (
         "last.slot > end_slot",
         "False",
         "every replica has the same state at the same slot",
-        "tests/paxos/storage/test_snapshot.py::test_a_snapshot_ahead_of_the_log_is_not_used",
+        "tests/protocol/store/test_snapshot.py::test_a_snapshot_ahead_of_the_log_is_not_used",
     ),
     Mutant(
         "a replica starts again at slot 0",
@@ -234,7 +234,7 @@ MUTANTS = (
         "set(saved.machines).difference(origin.machines, saved.unused_machines or ())",
         "False",
         "every replica has the same state at the same slot",
-        "tests/paxos/storage/test_snapshot.py::test_a_snapshot_with_a_missing_machine_is_not_used",
+        "tests/protocol/store/test_snapshot.py::test_a_snapshot_with_a_missing_machine_is_not_used",
     ),
     Mutant(
         "a snapshot of another store is believed",
@@ -242,7 +242,7 @@ MUTANTS = (
         "saved.store_id != origin.store_id",
         "False",
         "every replica has the same state at the same slot",
-        "tests/paxos/storage/test_snapshot.py::test_a_snapshot_of_another_store_is_not_used",
+        "tests/protocol/store/test_snapshot.py::test_a_snapshot_of_another_store_is_not_used",
     ),
     Mutant(
         "a snapshot by a generator function begins when it is written",

@@ -2,7 +2,7 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-_UNIT = "tests/paxos/replica/test_missing_machines.py::"
+_UNIT = "tests/replica/execution/test_missing_machines.py::"
 _RULE = "a replica that lacks a machine never stops one that has it"
 
 MUTANTS = (
@@ -60,7 +60,7 @@ MUTANTS = (
         "self._is_incomplete(part)",
         "False",
         _RULE,
-        "tests/paxos/replica/test_snapshot_transfer.py::"
+        "tests/replica/execution/test_snapshot_transfer.py::"
         "test_a_snapshot_that_skipped_one_of_this_nodes_machines_is_not_copied",
     ),
 )

@@ -2,8 +2,8 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-_PAGES = "tests/paxos/requests/test_packed_pages.py"
-_SLOTS = "tests/paxos/replica/test_packed_slots.py"
+_PAGES = "tests/replica/requests/test_packed_pages.py"
+_SLOTS = "tests/replica/execution/test_packed_slots.py"
 _AS_ENTRIES = f"{_PAGES}::test_a_slot_with_an_erased_trimmed_or_refused_value_is_sent_as_entries"
 _READABLE = "a page carries a packed slot only if its reader may read every value in it"
 

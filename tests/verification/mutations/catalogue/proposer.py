@@ -137,7 +137,7 @@ MUTANTS = (
         "Proposer._promised",
         "phase = self.phase",
         "phase = self.phase\nif isinstance(phase, Leading):\n"
-        "    from redpaxos.paxos.messages.local import Proposed\n"
+        "    from redpaxos.protocol.messages.local import Proposed\n"
         "    return proposing([Proposed(vote.slot, phase.ballot, vote.value) for vote in promise.votes], 0, ())",
         "PMS 2.2: one value a proposal number",
         SCRIPT + "a_late_promise_changes_nothing]",

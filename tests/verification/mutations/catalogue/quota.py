@@ -2,8 +2,8 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-STORE = "tests/paxos/machines/kv/test_quota.py::"
-RECORDS = "tests/paxos/machines/kv/test_record_quota.py::"
+STORE = "tests/machines/kv/test_quota.py::"
+RECORDS = "tests/machines/kv/test_record_quota.py::"
 
 MUTANTS = (
     Mutant(
@@ -84,6 +84,6 @@ MUTANTS = (
         "self._compacted = None",
         "pass",
         "a watch misses no change",
-        "tests/paxos/replica/test_compaction.py::test_a_watch_does_not_skip_dropped_changes_after_compacted_ones",
+        "tests/replica/execution/test_compaction.py::test_a_watch_does_not_skip_dropped_changes_after_compacted_ones",
     ),
 )

@@ -2,8 +2,8 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-RAISING = "tests/paxos/replica/test_raising.py::"
-CHECK = "tests/paxos/replica/test_check_after_raising.py::"
+RAISING = "tests/replica/execution/test_raising.py::"
+CHECK = "tests/replica/execution/test_check_after_raising.py::"
 
 MUTANTS = (
     Mutant(
@@ -60,7 +60,7 @@ MUTANTS = (
         "raised_in(result) is None",
         "result",
         "a caller is told no exception that the other replicas deny",
-        "tests/paxos/requests/test_operations.py::test_an_exception_is_sent_only_after_a_check_also_to_a_client_that_asks_again",
+        "tests/replica/requests/test_operations.py::test_an_exception_is_sent_only_after_a_check_also_to_a_client_that_asks_again",
     ),
     Mutant(
         "a check confirms an exception of a later slot",

@@ -2,10 +2,10 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-READER = "tests/paxos/requests/test_queries.py::"
-OPERATIONS = "tests/paxos/requests/test_operations.py::"
-FRESH = "tests/paxos/requests/test_fresh_reads.py::"
-WATCHES = "tests/paxos/machines/kv/test_watches.py::"
+READER = "tests/replica/requests/test_queries.py::"
+OPERATIONS = "tests/replica/requests/test_operations.py::"
+FRESH = "tests/replica/requests/test_fresh_reads.py::"
+WATCHES = "tests/machines/kv/test_watches.py::"
 END = "tests/client/test_end_of_the_log.py::"
 SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
@@ -193,7 +193,7 @@ MUTANTS = (
         "span.first.startswith(prefix)",
         "False",
         "a watch misses nothing, or says so",
-        "tests/paxos/machines/kv/test_dropped.py::test_a_busy_consumer_continues_after_many_writes_to_other_keys",
+        "tests/machines/kv/test_dropped.py::test_a_busy_consumer_continues_after_many_writes_to_other_keys",
     ),
     Mutant(
         "nobody hears of changes that are forgotten before anybody has looked",
@@ -225,7 +225,7 @@ MUTANTS = (
         "message.is_linearizable",
         "False",
         "a read of the log has all that was chosen before it",
-        "tests/paxos/requests/test_restore_gate.py"
+        "tests/replica/requests/test_restore_gate.py"
         "::test_a_linearizable_page_waits_for_the_read_index_and_respects_a_restore",
     ),
     Mutant(
@@ -234,7 +234,7 @@ MUTANTS = (
         "self._held.clear()",
         "pass",
         "a follower misses nothing, or says so",
-        "tests/paxos/requests/test_long_polls.py::test_a_node_that_skips_entries_holds_no_poll_beyond_them",
+        "tests/replica/requests/test_long_polls.py::test_a_node_that_skips_entries_holds_no_poll_beyond_them",
     ),
     Mutant(
         "a reader stops at the end of a node that is behind",

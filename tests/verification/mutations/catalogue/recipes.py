@@ -3,7 +3,7 @@
 from tests.verification.mutations.mutant import Mutant
 
 TEST = "tests/recipes/test_simulated.py::test_a_recipe_keeps_its_invariants_under_the_faults_of_its_users"
-CLAIMS = "tests/paxos/machines/kv/test_claims.py::"
+CLAIMS = "tests/machines/kv/test_claims.py::"
 BROKEN = "(of the recipe)"
 
 MUTANTS = (

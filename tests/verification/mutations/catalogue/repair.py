@@ -2,7 +2,7 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-TESTS = "tests/paxos/scrub/test_repair.py::"
+TESTS = "tests/replica/scrub/test_repair.py::"
 
 MUTANTS = (
     Mutant(

@@ -2,9 +2,9 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-COMMANDS = "tests/paxos/requests/test_commands.py::"
-AS_JSON = "tests/paxos/requests/test_commands_as_json.py::"
-DECREE = "tests/paxos/requests/test_decrees.py::"
+COMMANDS = "tests/replica/requests/test_commands.py::"
+AS_JSON = "tests/replica/requests/test_commands_as_json.py::"
+DECREE = "tests/replica/requests/test_decrees.py::"
 ATTEMPTS = "tests/rpc/test_request.py::"
 CALLS = "tests/rpc/test_session.py::"
 

@@ -2,7 +2,7 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-IDS = "tests/paxos/machines/kv/test_restored_ids.py::"
+IDS = "tests/machines/kv/test_restored_ids.py::"
 
 MUTANTS = (
     Mutant(

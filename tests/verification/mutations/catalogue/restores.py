@@ -3,7 +3,7 @@
 from tests.verification.mutations.mutant import Mutant
 
 _SIMULATED = "tests/simulation/test_restores.py::test_clients_wait_for_a_restore_on_slow_links"
-_GATE = "tests/paxos/requests/test_restore_gate.py"
+_GATE = "tests/replica/requests/test_restore_gate.py"
 _TRIMS = "tests/admin/backup/test_backup_trims.py"
 _COMPLETE = "a backup has every entry of its moment"
 _SEES = "no client sees partial data"

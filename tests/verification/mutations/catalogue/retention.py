@@ -2,7 +2,7 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-AGREEMENT = "tests/paxos/requests/test_retention_agreement.py::"
+AGREEMENT = "tests/replica/requests/test_retention_agreement.py::"
 RULE = "retention deletes only what most of the running nodes that can lead would delete"
 
 MUTANTS = (

@@ -2,8 +2,8 @@
 
 from tests.verification.mutations.mutant import Mutant
 
-EXECUTOR = "tests/paxos/replica/test_executor.py::"
-READER = "tests/paxos/requests/test_queries.py::"
+EXECUTOR = "tests/replica/execution/test_executor.py::"
+READER = "tests/replica/requests/test_queries.py::"
 SCRIPT = "tests/verification/transcripts/test_transcripts.py::test_the_real_roles_pass_the_script["
 
 MUTANTS = (
@@ -22,7 +22,7 @@ MUTANTS = (
         "action.end_number > END_SLOT",
         "False",
         "nothing that a client sends stops a node",
-        "tests/paxos/requests/test_operations.py::test_too_many_operations_are_declined",
+        "tests/replica/requests/test_operations.py::test_too_many_operations_are_declined",
     ),
     Mutant(
         "operations of two sessions are joined",
@@ -30,7 +30,7 @@ MUTANTS = (
         "action.session == row[0].session",
         "True",
         "a session is its client's",
-        "tests/paxos/test_operation_ranges.py::test_operations_that_are_not_consecutive_stay_apart_and_in_order",
+        "tests/protocol/test_operation_ranges.py::test_operations_that_are_not_consecutive_stay_apart_and_in_order",
     ),
     Mutant(
         "what is left of a run that is too long for a batch is lost",

@@ -4,7 +4,7 @@ import sys
 
 import click
 
-from redpaxos.paxos.storage.formats import RELEASE
+from redpaxos.protocol.store.formats import RELEASE
 from tests.verification.properties.classes.comparing import draw, failure_of, report
 
 seeds = range(*map(int, sys.argv[1:]))

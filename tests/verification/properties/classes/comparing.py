@@ -17,8 +17,8 @@ from msgspec.msgpack import decode
 from redpaxos.classes.replicated import Answer, NoResult, methods_of
 from redpaxos.classes.runner import Runner
 from redpaxos.classes.wrapping import as_machine
-from redpaxos.paxos.errors import ConfigurationError
-from redpaxos.paxos.machines.raised import Raised
+from redpaxos.machines.raised import Raised
+from redpaxos.protocol.errors import ConfigurationError
 from tests.verification.properties.classes.sources import draw_design, source_of
 
 CALLS = (
