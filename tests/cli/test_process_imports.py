@@ -32,7 +32,7 @@ class Recorder:
 sys.meta_path.insert(0, Recorder())
 """
 UNUSED = re.compile(
-    r"redpaxos\.(consumers\.(?!advice)|locks|recipes|machine|tracing|classes\.(?!missing|wrapping))"
+    r"redpaxos\.(consumers\.(?!advice)|locks|recipes|machine$|tracing|classes\.(?!missing|wrapping))"
     r"|asyncio|opentelemetry|psutil|prometheus_client|redis\.(asyncio|client|cluster)"
 )
 PATHS = ("/", "/page.js", "/overview", "/metrics", "/live", "/ready", "/absent")

@@ -121,7 +121,7 @@ class Store:
         # Abandoned calls are known by their cluster's ID, so different IDs keep those of the processes apart.
         connection = SimpleNamespace(cluster_id=process.number)
         thread = SimpleNamespace(
-            engine=SimpleNamespace(connection=connection, loop=SimpleNamespace(cancel=None)),
+            engine=SimpleNamespace(connection=connection, reads=SimpleNamespace(), loop=SimpleNamespace(cancel=None)),
             is_closing=False,
             pause=self.loop.sleep,
             post=lambda *_: None,

@@ -57,12 +57,4 @@ MUTANTS = (
         "each call of a merged request has its own outcome",
         f"{_MERGING}::test_each_call_of_a_request_gets_its_own_entry_whatever_their_order",
     ),
-    Mutant(
-        "a merged attempt is forgotten when its call continues alone",
-        "Attempts.__init__",
-        "self.open.add(sent.number)",
-        "self.open.update([sent.number] if sent.outcome else [])",
-        _PROOF,
-        f"{_MERGING}::test_a_refusal_of_the_retry_leaves_the_merged_attempt_open",
-    ),
 )

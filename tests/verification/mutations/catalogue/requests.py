@@ -201,4 +201,12 @@ MUTANTS = (
         "Ongaro 6.3: an operation is executed once",
         CALLS + "test_waiting_operations_are_sent_together_with_the_first_unanswered_number",
     ),
+    Mutant(
+        "a merged attempt is forgotten when its call continues alone",
+        "Attempts.__init__",
+        "self.open.add(sent.number)",
+        "self.open.update([sent.number] if sent.outcome else [])",
+        "not done needs proof",
+        "tests/rpc/test_merging.py::test_a_refusal_of_the_retry_leaves_the_merged_attempt_open",
+    ),
 )
