@@ -7,6 +7,7 @@ from traceback import format_tb
 from typing import Any
 
 from redpaxos.celery.timetables import digest, one_line
+from redpaxos.rpc.refusals import public_type
 
 _log = getLogger(__name__)
 
@@ -41,4 +42,6 @@ class Failures:
 def _log_error(name: Any, outcome: str, error: Exception) -> None:
     # A whole traceback would end with the error's raw text, which could forge lines of the log. So log only its frames.
     frames = "".join(format_tb(error.__traceback__)).rstrip()
-    _log.error("task %.100s %s: %s: %s\n%s", one_line(name), outcome, type(error).__name__, one_line(error), frames)
+    _log.error(
+        "task %.100s %s: %s: %s\n%s", one_line(name), outcome, public_type(error).__name__, one_line(error), frames
+    )
