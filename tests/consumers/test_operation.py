@@ -143,3 +143,11 @@ def test_a_migration_keeps_the_position_and_the_key_that_shows_the_consumer(work
     client.kv.put(key, encode(OldRecord("", [OldShard(3)] * SHARD_COUNT)))
     workers.drain()
     assert ([call.version for call in workers.calls], client.kv.get(key).value) == ([3], b"")
+
+
+def test_an_old_consumer_can_be_deleted_without_room_for_its_conversion(client, monkeypatch):
+    key = CONSUMER_PREFIX + "billing" + OLD_RECORD
+    client.kv.put(key, encode(OldRecord("", [OldShard(3)] * SHARD_COUNT)))
+    monkeypatch.delattr(ConsumerKeys, "_migrate")
+    client.consumer("billing").delete()
+    assert client.kv.get(key) is None

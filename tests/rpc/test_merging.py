@@ -129,6 +129,21 @@ def test_a_busy_client_waits_for_the_response_and_then_for_its_callers():
     assert ids_of(client.request()) == list("efghi")
 
 
+def test_callers_that_were_split_into_two_requests_come_together_again():
+    client = Client()
+    client.begin(*"abcd")
+    first = client.request()
+    client.begin(*"efgh")
+    client.wait_to_send()
+    second = client.request()
+    client.wait(0.001)
+    client.confirm(first)
+    client.begin(*"ijkl")
+    client.confirm(second)
+    client.begin(*"mnop")
+    assert ids_of(client.request()) == list("ijklmnop")
+
+
 def test_callers_that_do_not_return_delay_the_next_call_by_at_most_one_round_trip():
     client = Client()
     client.begin(*"abcd")
