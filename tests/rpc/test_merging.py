@@ -74,14 +74,14 @@ def result_of(call):
 def test_each_call_of_a_request_gets_its_own_entry_whatever_their_order():
     client = Client()
     streamed = call_of("b", parts=(Part("order", 1),))
-    a, b = client.begin("a", streamed)
+    a, b, c = client.begin("a", streamed, "c")
     request = client.request()
-    assert request == SubmitMerged((Command("a", b'"a"'), streamed.append), request.attempt, 1)
+    assert request == SubmitMerged((Command("a", b'"a"'), streamed.append, Command("c", b'"c"')), request.attempt, 1)
     client.confirm(request, ["b"])
     assert not a.done()
-    client.confirm(request, ["a"])
-    assert (result_of(a), result_of(b)) == ((2, "a", b'"a"'), (1, "b", b'"b"'))
-    assert client.engine.reads.seen_revision == 2
+    client.confirm(request, ["a", "c"])
+    assert list(map(result_of, (a, b, c))) == [(2, "a", b'"a"'), (1, "b", b'"b"'), (3, "c", b'"c"')]
+    assert client.engine.reads.seen_revision == 3
     assert not client.engine.window.used_bytes
     client.wait(60)
     assert not client.sent()
