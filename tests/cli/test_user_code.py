@@ -206,9 +206,10 @@ def test_a_worker_needs_only_the_public_messages_of_a_later_pykka(shop):
 
 @as_process
 @pytest.mark.usefixtures("later_pykka")
-def test_a_later_pykka_stops_an_actor_with_a_traceback(shop):
+def test_a_later_pykka_stops_a_subclass_with_a_traceback(shop):
+    Path("own.py").write_text("from redpaxos.actors import Acceptor\nclass Own(Acceptor): pass")
     actors = [
         Command(["actor", "run", role, name, "--members", "a1", "--cluster", shop.name], shop, is_fork=False)
-        for role, name in (("acceptor", "a1"), ("proposer", "p1"))
+        for role, name in (("own:Own", "a1"), ("proposer", "p1"))
     ]
     eventually(lambda: any(each.process.poll() == 1 and "AttributeError" in each.log.read_text() for each in actors))
