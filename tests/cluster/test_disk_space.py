@@ -1,8 +1,10 @@
 """The files of real nodes give up the space of trimmed and refused values."""
 
 import io
+import string
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from random import Random
 
 import pytest
 
@@ -22,6 +24,8 @@ pytestmark = [pytest.mark.server, pytest.mark.processes, pytest.mark.slow]
 COUNT = 1600
 VALUE = "x" * 12_000
 VALUES_BYTES = COUNT * len(VALUE)
+# The values of a batch are packed. This text then still takes more space than VALUE.
+NOISE = "".join(Random(0).choices(string.ascii_letters + string.digits, k=18_000))
 # With these, the recent writes are a small part of the files, as they are in a large log.
 SHORT_LOG = {"snapshot_bytes": 100_000, "kept_log_bytes": 100_000}
 
@@ -39,7 +43,7 @@ def fill(client, batch_count=1):
 
 
 def append(client, number, batch_count=1):
-    values = [VALUE[: len(VALUE) // batch_count]] * batch_count
+    values = [VALUE] if batch_count == 1 else ["xxx" + NOISE[first::batch_count] for first in range(batch_count)]
     return client.stream("documents").append(*values, id=f"document-{number}", timeout=60)
 
 
@@ -85,7 +89,7 @@ def test_a_partial_trim_shows_its_progress_and_shrinks_the_file(single):
     single.start()
     with single.client() as client:
         for _ in range(80):
-            client.stream("documents").append(*[VALUE] * 50, timeout=60)
+            client.stream("documents").append(*[NOISE] * 50, timeout=60)
         client.trim(1811, timeout=60)
         eventually(lambda: notes() == ["n1 deletes trimmed entries: 1,810 left"])
         assert single.terminate("n1") == 0
@@ -95,7 +99,7 @@ def test_a_partial_trim_shows_its_progress_and_shrinks_the_file(single):
         eventually(lambda: log_bytes(single) < full_bytes - VALUES_BYTES and notes() == [], deadline_seconds=120)
         bytes_after_restart(single, client)
         append(client, 0)
-        assert [entry.value for entry in client.log(1811) if entry.stream] == [VALUE] * 2191
+        assert [entry.value for entry in client.log(1811) if entry.stream] == [NOISE] * 2190 + [VALUE]
 
 
 def test_a_file_that_release_8_has_trimmed_shrinks_after_the_upgrade(server, tmp_path):
