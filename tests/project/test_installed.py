@@ -75,7 +75,7 @@ def test_the_wheel_from_the_source_archive_is_the_same(wheel: Path, tmp_path: Pa
     assert sorted(zipfile.ZipFile(second).namelist()) == sorted(zipfile.ZipFile(wheel).namelist())
     with tarfile.open(sdist) as archive:
         files = {name.partition("/")[2] for name in archive.getnames()}
-    assert {"README.md", *(target.partition("#")[0] for target in links("README.md"))} <= files
+    assert {"README.md", *(target.partition("#")[0] or "README.md" for target in links("README.md"))} <= files
 
 
 def test_the_description_needs_no_file_of_the_repository_and_has_the_readmes_program_and_every_extra() -> None:

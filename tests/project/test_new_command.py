@@ -35,6 +35,6 @@ def test_mypy_asks_for_the_execution_gate_size_quota_and_printing_of_a_new_comma
     unhandled = re.findall(r'(\S+):(\d+): error: .*"assert_never" has incompatible type "Trial"', output)
     functions = {function_at(path, int(line)) for path, line in unhandled}
     assert functions == {"_execute", "traits_of", "_steps_of", "_normalized", "_key_value_command"}, output
-    assert '"feature", "written_bytes", "returns_values", "is_ephemeral" in call to "Traits"' in output
+    assert '"release", "written_bytes", "returns_values", "is_ephemeral" in call to "Traits"' in output
     guide = (ROOT / "CONTRIBUTING.md").read_text()
     assert [name for name in functions if f"{name}`" not in guide] == []

@@ -245,6 +245,14 @@ MUTANTS = (
         END + "test_a_new_client_gets_everything_though_its_node_is_cut_off",
     ),
     Mutant(
+        "a reader of entries takes a page from a node that is behind",
+        "SelectionReader._page",
+        "page.end_revision >= wanted_end",
+        "True",
+        "a read of the log has all that was chosen before it",
+        END + "test_a_new_client_gets_everything_though_its_node_is_cut_off",
+    ),
+    Mutant(
         "a log reader accepts a page that lacks an erasure",
         "LogReader._check_erasures",
         "page.erased_end >= end.erased_end",
