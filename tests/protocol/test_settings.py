@@ -12,6 +12,7 @@ from redpaxos.node.config import changed_settings
 from redpaxos.protocol.errors import ConfigurationError
 from redpaxos.protocol.messages.codec import FRAME_BYTES
 from redpaxos.protocol.settings import Settings, batch_limit
+from redpaxos.protocol.store.formats import KEPT_RELEASES, RELEASE
 
 SETTING_NAMES = Settings.__struct_fields__
 UNLIMITED_BY_ZERO = ("retention_entries", "retention_bytes", "retention_days", "duplicate_window_days", "scrub_seconds")
@@ -84,3 +85,8 @@ def test_a_setting_survives_the_file_a_change_and_a_pickle(tmp_path: Path) -> No
     settings = changed_settings(read_config(path).settings, {"retention_entries": 4})
     loaded = pickle.loads(pickle.dumps(settings))  # noqa: S301
     assert (loaded.hung_actor_seconds, loaded.retention_entries) == (3, 4)
+
+
+def test_a_version_without_a_release_of_its_own_stands_for_the_release_that_it_kept(monkeypatch):
+    monkeypatch.setitem(KEPT_RELEASES, RELEASE + 1, RELEASE)
+    assert Settings(max_cluster_version=RELEASE + 1).checked().max_cluster_version == RELEASE
