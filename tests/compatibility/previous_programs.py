@@ -5,6 +5,7 @@ package, so that every process imports today's.
 """
 
 import os
+import re
 import subprocess
 import sys
 import tempfile
@@ -21,12 +22,36 @@ PROGRAMS = (
     "tests/project/examples",
 )
 # The tests of behaviour that the changelog lists as changed.
-CHANGED: tuple[str, ...] = ()
+CHANGED: tuple[str, ...] = (
+    # It passes `backup --require-quorum`.
+    "tests/project/examples/test_nats.py::test_six_actors_survive_their_broker_and_are_restored_on_redis",
+)
+# Where the internal modules are now that the helpers of those tests import. The first match wins.
+MOVED = {
+    r"paxos\.context(?= import (STANDARD_MACHINES|Machines)(, Machines)?$)": "machines.standard",
+    r"paxos\.machines\.kv\.messages": "protocol.messages.keys",
+    r"paxos\.machines(?!\.port)": "machines",
+    r"paxos\.membership\.ephemeral": "protocol.ephemeral",
+    r"paxos\.storage": "protocol.store",
+    r"paxos\.replica": "replica.execution",
+    r"paxos\.(requests|scrub)": r"replica.\1",
+    r"paxos\.(?!consensus|context|election|machines|membership|rollback_detection)(\w+)": r"protocol.\1",
+}
+
+
+def adapt_helpers(tree: Path) -> None:
+    """Let the tests find the moved modules. The manual and the examples stay as they were released."""
+    for path in (tree / "tests").rglob("*.py"):
+        text = path.read_text()
+        for old, new in MOVED.items():
+            text = re.sub(rf"\bredpaxos\.{old}", f"redpaxos.{new}", text, flags=re.MULTILINE)
+        path.write_text(text)
 
 
 def main(tests: list[str], tree: Path) -> int | str:
     """Return pytest's exit code, or a message."""
     extract(tree, *(f":(exclude){path}" for path in PACKAGE))
+    adapt_helpers(tree)
     environment = os.environ | {"PYTHONPATH": str(tree), "NODE_PATH": NODE_PATH}
     environment.pop("PYTHONUNBUFFERED", None)  # As for today's manual (tests/project/manual/reader.py).
     probe = [sys.executable, "-c", "import redpaxos; print(redpaxos.__path__[0])"]
