@@ -61,6 +61,9 @@ class OnceTask(Task):  # type: ignore[misc] # Celery has no types.
     With `once_keep=0` runs of the task never overlap, but a later call runs the task again. The default key is then the
     task's name and arguments.
 
+    A live worker keeps its lock however long the task runs. `once_ttl` only limits the silence of a worker, unlike the
+    `timeout` of celery-once and the `lock_expiry` of celery-singleton.
+
     The broker delivers the task again if its worker dies. A worker requeues the task if it cannot begin because the
     cluster is unreachable or `once_wait` has expired.
 
