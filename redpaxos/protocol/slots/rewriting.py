@@ -40,6 +40,9 @@ def without_values(learned: Learned, first_revision: int, store_reader: StoreRea
     by one that hides the trimmed entries from readers. This never drops a Trim that the leader proposed, because such a
     Trim never shares a slot with commands (ProposalQueue.next_batch).
     """
+    end_revision = learned.first_revision + learned.command_count
+    if first_revision < end_revision and _is_purged_to(learned.value, first_revision):
+        return learned.value
     batch = decode_stored(learned.value, learned.slot)
     if not commands_in(batch):
         return learned.value
@@ -65,7 +68,6 @@ def without_values(learned: Learned, first_revision: int, store_reader: StoreRea
             actions.append(replace(action, values=purged(action)))
         elif not isinstance(action, Trim):
             actions.append(action)
-    end_revision = learned.first_revision + learned.command_count
     checksum = chosen_checksum(learned.value, batch)
     # A Trim beyond the end of the log has no effect, so this one extends at most to the end of the slot's entries.
     # Revision 1 is the lowest, so no id expires.
@@ -73,6 +75,13 @@ def without_values(learned: Learned, first_revision: int, store_reader: StoreRea
     has_values = learned.command_count > 0 and first_revision < end_revision
     value = _encoded(batch, actions, is_packing=is_packed(learned.value) and has_values)
     return value if can_be_executed(learned.value) else marked_as_reduced(value)
+
+
+def _is_purged_to(value: bytes, first_revision: int) -> bool:
+    """Return whether without_values() has left its mark for this revision. That spares a packed slot its repacking."""
+    batch = decode_skeleton(value)
+    mark = batch.actions[-1] if purge_mark(batch) is not None else None
+    return isinstance(mark, Trim) and mark.first_revision == first_revision > 1
 
 
 def reduced(learned: Learned, store_reader: StoreReader) -> bytes | None:

@@ -137,8 +137,15 @@ class Purge:
         records = records or self.wiper.next_records()
         return Effects(persist=tuple(records), timers=self._timers) if records or self.wiper.is_active else NOTHING
 
-    def _page_from(self, slot: int) -> list[Learned]:
-        return learned_page(LOG, slot, self._page_bytes, self._store_reader)
+    def _page_from(self, slot: int, revision: int) -> list[Learned]:
+        """Return the next page, or only its first slot if that has an entry at or after `revision`.
+
+        Each truncation starts the purge again, which then usually stops at the same slot as before.
+        """
+        first = self._store_reader.learned(LOG, slot, 0)
+        return (
+            learned_page(LOG, slot, self._page_bytes, self._store_reader) if _ending_before(first, revision) else first
+        )
 
     def _replace_values(self, horizon: Horizon) -> list[Record]:
         """Return the records that drop the trimmed values of the next page."""
@@ -148,7 +155,7 @@ class Purge:
             is_trimmed_whole = slot.first_revision + slot.command_count <= horizon.first_revision
             return slot.first_revision < horizon.first_revision or (is_trimmed_whole and slot.slot < self._trim_end)
 
-        affected = list(takewhile(is_affected, self._page_from(horizon.purged_slot)))
+        affected = list(takewhile(is_affected, self._page_from(horizon.purged_slot, horizon.first_revision)))
         records = [record for slot in affected for record in self._without_values(slot, horizon)]
         # A slot that is only partly trimmed has to be purged again later, so the horizon does not pass it.
         done = _ending_before(affected, horizon.first_revision)
@@ -168,9 +175,10 @@ class Purge:
         truncated = self._store_reader.truncated(LOG)
         if self._compacted_end is None:
             self._compacted_end = self._find_compacted_end(truncated, horizon)
-        page = [slot for slot in self._page_from(self._compacted_end) if slot.slot < truncated]
         last_revision = self._store_reader.learned_end(LOG)[1] - 1
-        done = _ending_before(page, min(horizon.first_revision, last_revision))
+        end_revision = min(horizon.first_revision, last_revision)
+        page = [slot for slot in self._page_from(self._compacted_end, end_revision) if slot.slot < truncated]
+        done = _ending_before(page, end_revision)
         if not done:
             return []
         self._compacted_end = done[-1].slot + 1
@@ -205,7 +213,7 @@ class Purge:
         if horizon.first_id_revision <= 1:
             return []
         truncated = self._store_reader.truncated(LOG)
-        page = self._page_from(horizon.removed_slot)
+        page = self._page_from(horizon.removed_slot, horizon.first_id_revision)
         done = _ending_before([slot for slot in page if slot.slot < truncated], horizon.first_id_revision)
         removals = [self._removal(slot, _ids_in(slot)) for slot in done]
         return [*removals, Horizon(LOG, removed_slot=done[-1].slot + 1)] if done else []

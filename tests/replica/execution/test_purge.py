@@ -9,6 +9,7 @@ from redpaxos.protocol.messages.local import Expired, Propose
 from redpaxos.protocol.messages.log import ReadSlots, TrimLog
 from redpaxos.protocol.messages.replicas import SnapshotSaved
 from redpaxos.protocol.messages.wire import AskChosen, Decided, Outcome, Submit
+from redpaxos.protocol.slots import rewriting
 from redpaxos.protocol.slots.batch import decode_batch
 from redpaxos.protocol.slots.forms import chosen_checksum, keeps_commands
 from redpaxos.protocol.slots.placeholders import NO_DIGEST, trimmed_value, trimmed_values
@@ -188,3 +189,25 @@ def test_a_snapshot_report_starts_the_purge_only_after_a_truncation(source):
     assert list(rows(leader)) == [3]
     assert not purge.handle(source, SnapshotSaved(4, 4, 4)).timers
     assert not purge.handle("p2", SnapshotSaved(3, 0, 0)).timers
+
+
+def test_a_truncation_repeats_no_work_on_a_partly_trimmed_slot(monkeypatch):
+    leader = log_of((MANY,), *[(PLAIN,)] * 50)
+    trim(leader, 500)
+    leader.receive(Propose((PLAIN,)))
+    leader.store.write([Truncated(LOG, leader.replica.next_slot)], sync=True)
+    learned, slots = leader.store.learned, []
+
+    def counting(*arguments):
+        page = learned(*arguments)
+        slots.extend(page)
+        return page
+
+    monkeypatch.setattr(leader.store, "learned", counting)
+    monkeypatch.setattr(rewriting, "decode_stored", lambda *_: pytest.fail("the slot is rewritten again"))
+    leader.receive(Expired(PURGE))
+    assert 0 < len(slots) < 10
+    monkeypatch.undo()
+    trim(leader, 600)
+    assert b'"secret 598"' not in leader.stored()
+    assert b'"secret 599"' in leader.stored()
