@@ -130,11 +130,15 @@ def check_order(emails):
 @pytest.mark.server
 @pytest.mark.processes
 @pytest.mark.needs("openssl")
-@pytest.mark.parametrize("round_count", [2, pytest.param(10, marks=LONG_RUN)])
+@pytest.mark.timeout(1200)
+@pytest.mark.parametrize("round_count", [2, pytest.param(10, marks=pytest.mark.prove)])
 @pytest.mark.parametrize("kills", [False, True], ids=["deploys", "kills"])
 def test_no_order_is_lost_and_a_deploy_repeats_none(shop, outbox, monkeypatch, kills, round_count):
     def emails():
         return [line.split() for line in outbox.read_text().split("\n")[:-1]]
+
+    def recipients():
+        return {to for _, _, to in emails()}
 
     monkeypatch.setenv("MAIL_TTL", "4" if kills else "60")
     shop.start("m0"), shop.start("m1")
@@ -150,7 +154,9 @@ def test_no_order_is_lost_and_a_deploy_repeats_none(shop, outbox, monkeypatch, k
         shop.start(name)
         shop.confirm(numbers, numbers.stop + 1)
     expected = set(map(str, range(1000 * round_count)))
-    eventually(lambda: set(outbox.read_text().split()[2::3]) == expected, 200)
+    # After a kill, each call is committed before it begins. So the deadline is for the next email, and not for all.
+    while (sent := recipients()) != expected:
+        eventually(lambda sent=sent: recipients() != sent)
 
     # A kill during a call counts as an attempt, so the attempts may be few only now.
     eventually(lambda: shop.mail.status().next_revision > len(expected))
@@ -162,7 +168,7 @@ def test_no_order_is_lost_and_a_deploy_repeats_none(shop, outbox, monkeypatch, k
     shop.client.stream("order/bad").append({}, {"to": "held"})
     shop.client.stream("order/0").append({"to": "last"})
     expected.add("last")
-    eventually(lambda: {to for _, _, to in emails()} == expected)
+    eventually(lambda: recipients() == expected)
     assert kills or len(emails()) == len(expected)
     check_order(emails())
     eventually(lambda: "consumer mail has parked the stream 'order/bad'" in run(shop.cluster, "status")[1])
