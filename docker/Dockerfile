@@ -6,7 +6,7 @@
 # Behind a package mirror, add --secret id=pip.conf,src=FILE. FILE is a pip.conf, followed by the certificate (PEM) of the mirror's
 # private CA, if any. Neither is stored in a layer. `make up PIP_CONF=FILE` passes the same secret.
 
-FROM python:3.15-slim-bookworm AS builder
+FROM python:3.15-slim-trixie AS builder
 ENV PIP_DISABLE_PIP_VERSION_CHECK=1 PIP_CACHE_DIR=/var/cache/pip
 RUN python -m venv /opt/redpaxos
 WORKDIR /source
@@ -28,7 +28,7 @@ RUN --mount=type=secret,id=pip.conf \
     && pip wheel --quiet --no-build-isolation --no-deps --wheel-dir /wheel . \
     && /opt/redpaxos/bin/pip install --quiet --constraint constraints.txt "$(echo /wheel/*.whl)[asyncio,gateway,server]"
 
-FROM python:3.15-slim-bookworm
+FROM python:3.15-slim-trixie
 LABEL org.opencontainers.image.title="redpaxos" \
       org.opencontainers.image.description="Paxos for the Redis you already run" \
       org.opencontainers.image.licenses="MIT"

@@ -53,7 +53,7 @@ services:
   # Redis only carries the messages. It has no password, so its port is not published.
   redis:
     <<: *hardened
-    image: ${REDPAXOS_REDIS_IMAGE:-redis:7-bookworm}
+    image: ${REDPAXOS_REDIS_IMAGE:-redis:8-trixie}
     command: [redis-server, --save, "", --appendonly, "no", --protected-mode, "no"]
     user: "65534:65534"
     tmpfs: [/data]

@@ -190,7 +190,7 @@ spec:
       containers:
         # A placeholder for your application, with redis-cli.
         - name: application
-          image: redis:7-bookworm
+          image: redis:8-trixie
           command: [sleep, infinity]
           env:
             - {name: LOCKS_URL, value: "redis://127.0.0.1:6380"}

@@ -30,7 +30,7 @@ def test_the_copy_shares_no_project_image_or_port_with_the_user(sandbox):
     }
     services = [service for file in files.values() for service in file["services"].values()]
     images = {service["image"] for service in services if "image" in service}
-    assert images == {sandbox.name, f"{sandbox.name}-shop", "${REDPAXOS_REDIS_IMAGE:-redis:7-bookworm}"}
+    assert images == {sandbox.name, f"{sandbox.name}-shop", "${REDPAXOS_REDIS_IMAGE:-redis:8-trixie}"}
     ports = {port.split(":")[1] for service in services for port in service.get("ports", ())}
     assert ports == {"", *map(str, sandbox.ports.values())}
     assert "of-the-user" not in sandbox.environment.values()
