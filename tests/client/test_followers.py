@@ -19,6 +19,7 @@ from redpaxos.protocol.ballot import END_SLOT
 from redpaxos.protocol.messages.log import ReadSelection, RenewPolls
 from redpaxos.protocol.messages.wire import ReadLog
 from redpaxos.rpc.log_reader import LogReader
+from redpaxos.rpc.polls import Polls
 from redpaxos.rpc.selection_reader import SelectionReader
 from redpaxos.testing import LocalCluster
 from tests.helpers.cluster import eventually
@@ -155,6 +156,76 @@ def test_the_position_of_idle_pages_passes_other_streams(client):
         revision = client.propose("plain").revision
         page = next(pages)
         assert (page.entries, page.next_position) == ((), revision + 1)
+
+
+@pytest.fixture
+def continued(client, sent, pool):
+    """Return a worker's pages, whose node has just continued a poll."""
+    thread = thread_of(client)
+    reader = SelectionReader(thread, LogReader(thread), timeout=60, asks_leader=True)
+    pages = reader.log_pages(1, prefix="", since=0, limit=None, follow=True)
+    assert values_of(next(pages)) == [b"0"]
+
+    def is_continued():
+        page = pool.submit(next, (each for each in pages if each.entries))
+        await_renewals(sent, poll_count=1)
+        client.propose("first")
+        return page.result(60).is_continued
+
+    eventually(is_continued)
+    return pages
+
+
+def values_of(page):
+    return [entry.value for entry in page.entries]
+
+
+def test_a_worker_that_keeps_up_sends_no_poll_for_each_entry(client, continued, sent):
+    sent.clear()
+    for number in range(50):
+        client.propose(number)
+        assert values_of(next(continued)) == [b"%d" % number]
+    # A renewal ends the poll while the worker is busy, and one is due each second.
+    assert sum(isinstance(each, ReadSelection) for each in sent) < 25
+
+
+def test_a_busy_worker_gets_the_continued_pages_as_one(client, continued, sent):
+    def is_merged():
+        sent.clear()
+        for number in range(3):
+            client.propose(number)
+        client.end_revision()
+        pages = [values_of(next(continued))]
+        while sum(map(len, pages)) < 3:  # A renewal has come between.
+            pages.append(values_of(next(continued)))
+        assert [value for page in pages for value in page] == [b"0", b"1", b"2"]
+        return len(pages) == 1 and not any(getattr(each, "waits", False) for each in sent)
+
+    eventually(is_merged)
+
+
+@pytest.mark.parametrize("lost", [1, 2])
+def test_a_lost_page_of_a_continued_poll_skips_no_entry(client, continued, monkeypatch, lost):
+    receive = Polls._receive  # noqa: SLF001
+
+    def lossy(polls, node, poll, source, page):
+        if values_of(page) != [b"%d" % lost]:
+            receive(polls, node, poll, source, page)
+
+    monkeypatch.setattr(Polls, "_receive", lossy)
+    for number in range(4):
+        client.propose(number)
+    found = []
+    while len(found) < 4:
+        found += values_of(next(continued))
+    assert found == [b"0", b"1", b"2", b"3"]
+
+
+def test_a_continued_poll_ends_if_nobody_waits_for_it(client, continued):
+    polls = thread_of(client).engine.polls
+    eventually(lambda: not polls._polls and not polls._listeners)  # noqa: SLF001
+    client.propose("later")
+    assert values_of(next(continued)) == [b'"later"']
 
 
 def test_an_async_iteration_moves_between_threads_and_contexts_and_is_collected(pool):

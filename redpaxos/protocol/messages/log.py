@@ -116,6 +116,8 @@ class ReadSelection(Struct, frozen=True, array_like=True, tag=150, gc=False):
     is_linearizable: bool = False
     # The client sends `RenewPolls`, so it needs no empty page to advance its position.
     is_renewed: bool = False
+    # Only for the log: the learner may continue the poll until it has sent this many bytes. Since release 16.
+    ahead_bytes: Slot = 0
 
 
 class SelectedPage(Struct, frozen=True, array_like=True, tag=151, gc=False):
@@ -144,6 +146,8 @@ class SelectedPage(Struct, frozen=True, array_like=True, tag=151, gc=False):
     headers: tuple[bytes, ...] = ()  # Always empty. It keeps the layout of the message.
     # These have further entries, which the reader unpacks.
     slots: tuple[PackedSlot, ...] = ()
+    # The learner holds the same poll again, with the next number and from `next_position` on.
+    is_continued: bool = False
 
 
 class RenewPolls(Struct, frozen=True, array_like=True, tag=152, gc=False):

@@ -4,16 +4,25 @@ A poll is *held* only while no entry from its position to the end of the log bel
 prefix or a time is answered from the new entries alone, so it survives a trim of the entries that it has passed.
 
 A client renews all its polls with one request a second, and so finds those that the node has lost.
+
+After a page that reaches the end of the log, a follower would only send its poll again. With `ahead_bytes`, the node
+*continues* the poll instead: it holds that next poll as if the client had sent it. Each page still answers one number,
+so a lost page is noticed like any other.
 """
 
 from collections.abc import Container, Sequence
+
+from msgspec.structs import replace
 
 from redpaxos.protocol.effects import Send
 from redpaxos.protocol.messages.log import ReadSelection, SelectedPage, Selection
 from redpaxos.protocol.slots.packed_entries import PackedEntries, skeletons_of, with_values
 from redpaxos.protocol.slots.packed_pages import for_page
-from redpaxos.protocol.values import VisibleEntry
+from redpaxos.protocol.slots.packs import value_count
+from redpaxos.protocol.values import VisibleEntry, unpacked_size
 from redpaxos.replica.requests.read_responses import Caller
+
+_ENTRY_BYTES = 256  # Each entry counts this much against `ahead_bytes`, besides its value.
 
 
 class HeldSelections:
@@ -52,14 +61,29 @@ class HeldSelections:
         for caller in [caller for caller, (request, _) in self.polls.items() if _has_any(request.selection, streams)]:
             request, held_page = self.polls[caller]
             if request.selection.stream:
+                del self.polls[caller]
                 to_read.append((caller[0], request))
-            else:
-                page = _extended(held_page, request.selection, entries)
-                if not (page.entries or page.slots):
-                    continue
-                pages.append(Send(caller[0], page))
-            del self.polls[caller]
+            elif (page := _extended(held_page, request.selection, entries)).entries or page.slots:
+                del self.polls[caller]
+                pages.append(Send(caller[0], self._continued(caller[0], request, page)))
         return pages, to_read
+
+    def _continued(self, client: str, request: ReadSelection, page: SelectedPage) -> SelectedPage:
+        """Hold the poll that follows a page, if the request allows that. Return the page to send."""
+        left_bytes = request.ahead_bytes - _size_of(page) if request.ahead_bytes else 0
+        position = page.next_position
+        if left_bytes <= 0 or position < page.end_revision:
+            return page
+        selection = replace(request.selection, position=position)
+        following = replace(request, number=request.number + 1, selection=selection, ahead_bytes=left_bytes)
+        self.hold(client, following, SelectedPage(following.number, (), page.first_revision, position, position))
+        return replace(page, is_continued=True)
+
+
+def _size_of(page: SelectedPage) -> int:
+    """Return how much a page counts against `ahead_bytes`."""
+    packed = [unpacked_size(slot.value) + _ENTRY_BYTES * value_count(slot.value) for slot in page.slots]
+    return sum(packed) + sum([len(entry.value) + _ENTRY_BYTES for entry in page.entries])
 
 
 def _has_any(selection: Selection, streams: set[str]) -> bool:

@@ -8,9 +8,10 @@ from redpaxos.protocol.messages.local import Chosen, Executed, Expired, RestoreB
 from redpaxos.protocol.messages.log import PollsRenewed, ReadSelection, RenewPolls, Selection
 from redpaxos.protocol.messages.wire import ReadLog
 from redpaxos.protocol.slots.batch import encode_batch
+from redpaxos.protocol.slots.packs import pack
 from redpaxos.protocol.store.formats import RELEASE
 from redpaxos.protocol.store.records import Horizon
-from redpaxos.protocol.values import Command, Entry, Trim, Upgrade
+from redpaxos.protocol.values import Batch, Command, Entry, Trim, Upgrade
 from redpaxos.replica.execution.replica import Replica
 from redpaxos.replica.requests.log_pages import CONTINUE, LogPageHandler
 from redpaxos.replica.requests.queries import SelectionConfirmed
@@ -104,3 +105,40 @@ def test_a_linearizable_page_reflects_a_trim_of_the_same_cycle(node):
     keep(node.store, unwritten)
     (page,) = node.receive(Expired(CONTINUE))
     assert (page.is_trimmed, page.is_linearizable) == (True, True)
+
+
+def continuing(node, ahead_bytes, **selection):
+    request = ReadSelection(7, Selection(2, **selection), waits=True, is_renewed=True, ahead_bytes=ahead_bytes)
+    assert node.receive(request) == []
+
+
+def test_a_poll_continues_under_the_next_number_until_its_bytes_are_used_up(node):
+    continuing(node, 600, prefix="a")
+    pages = [page for name in "abaaa" for page in node.learn(to(name, 1))]
+    assert [(page.number, revisions(page), page.is_continued) for page in pages] == [
+        (7, [2], True),
+        (8, [4], True),
+        (9, [5], False),
+    ]
+    assert node.missing(7, 8, 9, 10) == (7, 8, 9, 10)
+
+
+def test_a_poll_does_not_continue_after_a_page_that_leaves_entries_out(node):
+    continuing(node, 10_000, limit=1)
+    (page,) = node.learn(to("a", 1), to("a", 2))
+    assert (revisions(page), page.is_continued, node.missing(8)) == ([2], False, (8,))
+
+
+def test_a_packed_page_counts_with_its_unpacked_size(node):
+    request = ReadSelection(7, Selection(2, takes_slots=True), waits=True, is_renewed=True, ahead_bytes=30_000)
+    node.receive(request)
+    value = pack(Batch(FIRST, (Command("", b'"%b"' % (b"x" * 10_000)),) * 2, 0, 1))
+    pages = [page for _ in range(3) for page in node.receive(Chosen(node.replica.next_slot, FIRST, value))]
+    assert [(len(page.slots), page.is_continued) for page in pages] == [(1, True), (1, False)]
+
+
+def test_a_client_that_has_lost_a_page_learns_that_and_ends_the_continued_poll(node):
+    continuing(node, 10_000)
+    assert len(node.learn(to("a", 1))) == 1
+    assert node.missing(7) == (7,)
+    assert node.learn(to("a", 2)) == []
