@@ -221,9 +221,46 @@ def test_a_lost_page_of_a_continued_poll_skips_no_entry(client, continued, monke
     assert found == [b"0", b"1", b"2", b"3"]
 
 
+def test_a_renewal_that_crosses_a_page_ends_the_continued_poll_immediately(client, continued, pool, monkeypatch):
+    connection = thread_of(client).engine.connection
+    send, held, renewals = connection.send, [], []
+
+    def holding_back(*arguments):
+        if isinstance(arguments[2], RenewPolls):
+            renewals.append(arguments[2])
+            if not held:
+                held.append(arguments)
+                return True
+        return send(*arguments)
+
+    entries = (entry for page in continued for entry in page.entries)
+    waiting = pool.submit(lambda: [next(entries).value for _ in range(2)])
+    monkeypatch.setattr(connection, "send", holding_back)
+    eventually(lambda: held)
+    client.propose(1)
+    thread_of(client).post(send, *held[0])
+    client.propose(2)
+    assert waiting.result(60) == [b"1", b"2"]
+    # The second entry has not waited for the renewal of the dropped poll.
+    assert held[0][2].polls[0] + 1 not in [number for each in renewals for number in each.polls]
+
+
+def test_a_follower_with_a_limit_does_not_share_a_workers_poll(client, continued, sent, pool):
+    polls = thread_of(client).engine.polls
+    eventually(lambda: not polls._polls)  # noqa: SLF001
+    start = client.end_revision()
+    worker = pool.submit(next, (each for each in continued if each.entries))
+    await_renewals(sent, poll_count=1)
+    limited = pool.submit(list, client.log(start, follow=True, limit=1000))
+    await_renewals(sent, poll_count=2)
+    client.propose_many(list(range(900)))
+    client.propose_many(list(range(200)))
+    assert (len(worker.result(60).entries), len(limited.result(60))) == (900, 1000)
+
+
 def test_a_continued_poll_ends_if_nobody_waits_for_it(client, continued):
     polls = thread_of(client).engine.polls
-    eventually(lambda: not polls._polls and not polls._listeners)  # noqa: SLF001
+    eventually(lambda: not polls._polls)  # noqa: SLF001
     client.propose("later")
     assert values_of(next(continued)) == [b'"later"']
 
