@@ -248,10 +248,10 @@ def test_a_renewal_that_crosses_a_page_ends_the_continued_poll_immediately(clien
 def test_a_follower_with_a_limit_does_not_share_a_workers_poll(client, continued, sent, pool):
     polls = thread_of(client).engine.polls
     eventually(lambda: not polls._polls)  # noqa: SLF001
-    start = client.end_revision()
+    start, node = client.end_revision(), thread_of(client).engine.reads.leader_for_pages()
     worker = pool.submit(next, (each for each in continued if each.entries))
     await_renewals(sent, poll_count=1)
-    limited = pool.submit(list, client.log(start, follow=True, limit=1000))
+    limited = pool.submit(list, client.log(start, follow=True, limit=1000, node=node))
     await_renewals(sent, poll_count=2)
     client.propose_many(list(range(900)))
     client.propose_many(list(range(200)))
