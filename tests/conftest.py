@@ -52,7 +52,13 @@ _LONG_FILES = (
 _ON_BOTH_SERVERS = (
     "tests/transport/",
     "tests/gateway/",
-    "tests/cluster/",
+    "tests/cluster/test_actor_processes.py",
+    "tests/cluster/test_fast_path.py",
+    "tests/cluster/test_main_job.py",
+    "tests/cluster/test_managed_redis.py",
+    "tests/cluster/test_processes.py",
+    "tests/cluster/test_redis_fails.py",
+    "tests/cluster/test_several_servers.py",
     "tests/cli/test_doctor.py",
     "tests/cli/test_demo.py",
 )

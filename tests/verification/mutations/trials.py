@@ -14,6 +14,7 @@ import pytest
 
 from tests.verification.mutations.catalogue.all import MUTANTS, PAIRS
 from tests.verification.mutations.functions import ROOT
+from tests.verification.mutations.ledger import read
 from tests.verification.mutations.mutant import Mutant, Pair, mutated
 
 Trial = Callable[[Mutant | Pair], str]
@@ -62,6 +63,7 @@ class _Server:
 
     def __init__(self, cases: Connection) -> None:
         self._cases = cases
+        self._ledger = read()
         self._failure = ""
 
     def pytest_runtestloop(self, session: pytest.Session) -> bool:
@@ -79,9 +81,12 @@ class _Server:
     def _failure_of(self, session: pytest.Session, test: str, *mutants: Mutant) -> str:
         """Run a test with the mutants applied, and return its failure."""
         self._failure = ""
+        items = [item for item in session.items if test in (item.nodeid, item.nodeid.partition("[")[0])]
+        # If the test has a case for each seed, the ledger's seeds go first.
+        known = {f"{test}[{seed[0]}]" for seed in self._ledger.get(mutants[0].name, {}).values() if seed}
         with mutated(*mutants):
-            for item in session.items:
-                if test in (item.nodeid, item.nodeid.partition("[")[0]) and not self._failure:
+            for item in sorted(items, key=lambda item: item.nodeid not in known):
+                if not self._failure:
                     # Without a next item all fixtures are torn down, so that none outlives the mutant.
                     item.config.hook.pytest_runtest_protocol(item=item, nextitem=None)
         return self._failure

@@ -14,8 +14,13 @@ import pytest
 
 from tests.helpers.parts import REPEAT
 
-ALWAYS = ("tests/compatibility/", "tests/project/kubernetes/")
-"""No other engine uses the second server, or checks the manifests."""
+ALWAYS = (
+    "tests/compatibility/",
+    "tests/project/kubernetes/",
+    "tests/node/test_full_disks.py",
+    "tests/storage/test_crashes.py",
+)
+"""No other engine uses the second server, or checks the manifests. CI runs only some cases of the last two files."""
 
 
 def select(tests: list[str], count: int | None, seed: int) -> set[str]:

@@ -53,9 +53,9 @@ def test_an_entry_does_not_wait_for_a_long_call_in_its_shard():
 
 
 @pytest.mark.slow
-@pytest.mark.timeout(300)
-def test_many_seeds_obey_the_rules():
-    check(range(300))
+@pytest.mark.parametrize("seed", range(300))
+def test_many_seeds_obey_the_rules(seed):
+    check([seed])
 
 
 @pytest.mark.slow
