@@ -81,7 +81,7 @@ def _is_purged_to(value: bytes, first_revision: int) -> bool:
     """Return whether without_values() has left its mark for this revision. That spares a packed slot its repacking."""
     batch = decode_skeleton(value)
     mark = batch.actions[-1] if purge_mark(batch) is not None else None
-    return isinstance(mark, Trim) and mark.first_revision == first_revision > 1
+    return isinstance(mark, Trim) and first_revision > 1 and mark.first_revision == first_revision
 
 
 def reduced(learned: Learned, store_reader: StoreReader) -> bytes | None:
