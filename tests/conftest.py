@@ -19,6 +19,7 @@ from redpaxos.node.mounts import LASTING_MARK
 from redpaxos.rpc import thread
 from redpaxos.rpc.futures import wait_for
 from tests.helpers import hypothesis_profiles  # noqa: F401 - the import selects the profile.
+from tests.helpers.deferred import is_deferred
 from tests.helpers.needs import is_there
 from tests.helpers.releases import COMMIT_OF_14, Release
 from tests.helpers.servers import UNMARKED, RedisServer
@@ -45,6 +46,11 @@ _LONG_FILES = (
     "tests/locks/ownership/test_table.py",
     "tests/task_queue/test_workers.py",
     "tests/node/test_full_disks.py",
+    "tests/storage/test_crashes.py",
+    "tests/benchmarks/test_commands.py",
+    "tests/cluster/test_deploys.py",
+    "tests/testing/test_leftovers.py",
+    "tests/verification/workers/test_simulation.py",
     "tests/project/manual/test_blocks.py",
     "tests/project/manual/test_production.py",
 )
@@ -60,7 +66,6 @@ _ON_BOTH_SERVERS = (
     "tests/cluster/test_redis_fails.py",
     "tests/cluster/test_several_servers.py",
     "tests/cli/test_doctor.py",
-    "tests/cli/test_demo.py",
 )
 
 
@@ -89,6 +94,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
         item.add_marker("equipped")
     if item.get_closest_marker("server") and item.nodeid.startswith(_ON_BOTH_SERVERS):
         item.add_marker("both_servers")
+    if is_deferred(item.nodeid):
+        item.add_marker("prove")
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -127,7 +127,7 @@ def assert_all_have(cluster, client, acknowledged, first_revision):
     assert all(map(cluster.is_running, cluster.roles))
 
 
-@pytest.mark.parametrize("layout", [pytest.param(NODES, marks=pytest.mark.prove), ACTORS])
+@pytest.mark.parametrize("layout", [NODES, ACTORS])
 def test_a_full_cluster_serves_all_but_new_entries_and_continues_after_the_printed_remedy(start, layout, tmp_path):
     cluster, client = start(200, layout=layout)
     first = client.propose("first", id="first")
@@ -164,10 +164,7 @@ def test_a_full_cluster_serves_all_but_new_entries_and_continues_after_the_print
     assert "due" in [entry.value for entry in client.log(kept)]
 
 
-@pytest.mark.parametrize(
-    ("layout", "small"),
-    [(NODES, "n2"), *(pytest.param(ACTORS, small, marks=pytest.mark.prove) for small in ("p1", "n1"))],
-)
+@pytest.mark.parametrize(("layout", "small"), [(NODES, "n2"), (ACTORS, "p1"), (ACTORS, "n1")])
 def test_a_node_with_a_smaller_volume_stops_no_write_and_catches_up_after_a_trim(start, layout, small):
     cluster, client = start(1000, {small: 80}, layout=layout)
     if small in cluster.proposers:

@@ -1,6 +1,6 @@
 """`python -m tests.verification.prove.long_tests 1000 FILE SEED`: run the tests marked `prove`.
 
-It runs the files in `ALWAYS`, and that many of the other tests, which the seed selects.
+It runs the files in `ALWAYS`, the deferred tests, and that many of the other tests, which the seed selects.
 After an interruption, it resumes with the tests that are not listed in FILE.
 """
 
@@ -12,20 +12,16 @@ from random import Random
 
 import pytest
 
+from tests.helpers.deferred import is_deferred
 from tests.helpers.parts import REPEAT
 
-ALWAYS = (
-    "tests/compatibility/",
-    "tests/project/kubernetes/",
-    "tests/node/test_full_disks.py",
-    "tests/storage/test_crashes.py",
-)
-"""No other engine uses the second server, or checks the manifests. CI runs only some cases of the last two files."""
+ALWAYS = ("tests/compatibility/", "tests/project/kubernetes/")
+"""No other engine uses the second server, or checks the manifests."""
 
 
 def select(tests: list[str], count: int | None, seed: int) -> set[str]:
     """Return the ids of the tests to run. A higher count selects a superset, and None selects all."""
-    others = [test for test in tests if not test.startswith(ALWAYS)]
+    others = [test for test in tests if not (test.startswith(ALWAYS) or is_deferred(test))]
     Random(seed).shuffle(others)
     return set(tests).difference(others).union(others[:count])
 

@@ -81,6 +81,11 @@ def test_a_sample_of_the_long_tests_has_the_required_ones_and_depends_on_the_see
     assert select(tests, 1000, 1) == select(tests, None, 1) == set(tests)
 
 
+def test_every_sample_has_the_tests_that_ci_defers():
+    tests = [f"tests/simulation/test_full_disks.py::test_disks_fill_and_empty[{seed}]" for seed in (0, 30)]
+    assert select(tests, 0, 1) == {tests[1]}
+
+
 def test_each_run_has_its_own_seed_and_keeps_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(prove, "ENGINES", [engine_of("import sys; print(sys.argv[1])")])
     seeds = []
