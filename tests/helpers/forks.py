@@ -18,7 +18,16 @@ from tests.helpers.stores import shrink_journals
 
 _FORKS = multiprocessing.get_context("forkserver")
 _FORKS.set_forkserver_preload(
-    ["redpaxos.cli", "redpaxos.node", "redpaxos.node.monitor", "redpaxos.transport.redis.threaded", __name__]
+    [
+        "http.client",
+        "redpaxos.actors",
+        "redpaxos.cli",
+        "redpaxos.cli.actor_process",
+        "redpaxos.node",
+        "redpaxos.node.monitor",
+        "redpaxos.transport.redis.threaded",
+        __name__,
+    ]
 )
 
 
