@@ -63,7 +63,9 @@ class HeldSelections:
             if request.selection.stream:
                 del self.polls[caller]
                 to_read.append((caller[0], request))
-            elif (page := _extended(held_page, request.selection, entries)).entries or page.slots:
+                continue
+            page = _extended(held_page, request.selection, entries)
+            if page.entries or page.slots:
                 del self.polls[caller]
                 pages.append(Send(caller[0], self._continued(caller[0], request, page)))
         return pages, to_read
