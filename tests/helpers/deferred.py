@@ -10,7 +10,7 @@ _DEFERRED = {
     "cluster/test_disk_space.py": r"shrinks_the_file\[1]",
     "cluster/test_trimmed_streams.py": r"outnumber_the_kept_entries\[nodes]",
     "machine/test_class_deployments.py": r"three_versions_are_deployed",
-    "node/test_full_disks.py": r"printed_remedy\[layout0]|after_a_trim\[layout[12]|fills_again",
+    "node/test_full_disks.py": r"fills_again",
     "simulation/test_damage.py": r"random_damage_breaks_no_invariant\[0]",
     "simulation/test_exhaustive.py": r"a_log_with_any_leader",
     "simulation/test_expiring_keys.py": r"not_preserved_is_found",
