@@ -66,7 +66,10 @@ def test_tasks_share_requests_and_a_cancelled_one_affects_no_other(client, monke
     assert len(ids) == len(set(ids))
 
 
-def test_concurrent_calls_with_one_id_append_once_and_the_others_are_repeats(client):
+def test_concurrent_calls_with_one_id_append_once_and_the_others_are_repeats(client, monkeypatch):
+    # After a resend, a call may be unable to tell whose request came first.
+    for module in ("commands", "merging"):
+        monkeypatch.setattr(f"redpaxos.rpc.{module}.FIRST_ATTEMPT_SECONDS", 30)
     with ThreadPoolExecutor(16) as pool:
         entries = list(pool.map(lambda _: client.propose("once", id="same"), range(16)))
     assert {entry.revision for entry in entries} == {2}

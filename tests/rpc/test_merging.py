@@ -87,6 +87,17 @@ def test_each_call_of_a_request_gets_its_own_entry_whatever_their_order():
     assert not client.sent()
 
 
+def test_calls_with_one_id_are_all_repeats_but_the_one_that_appended():
+    client = Client()
+    calls = client.begin("a", "a", "a")
+    requests = sorted((message for _, message in client.sent()), key=lambda each: type(each) is not SubmitMerged)
+    client.confirm(requests[0])
+    entry = Entry(1, 1, BALLOT, "a", b'"a"')
+    for request in requests[1:]:
+        client.receive("n1", Outcome("a", OutcomeKind.DONE, (entry,), "", "", (request.attempt,), is_repeat=True))
+    assert [call.take().is_repeat for call in calls] == [False, True, True]
+
+
 def test_each_call_of_a_request_gets_its_own_failure():
     client = Client()
     a, b, c, d = client.begin("a", call_of("b", if_last_revision=0), "c", "d")
