@@ -19,7 +19,9 @@ from functools import partial
 from time import monotonic
 from typing import Any
 
+from billiard.einfo import ExceptionWithTraceback
 from celery import bootsteps
+from celery.exceptions import OperationalError, Reject
 from celery.worker import state
 from kombu.transport import virtual
 from kombu.utils.json import loads
@@ -252,6 +254,8 @@ class Intake(bootsteps.StartStopStep):  # type: ignore[misc]
         if not isinstance(delivery := getattr(request, "message", None), _Delivery):
             return apply_async(*arguments, **options)
         delivery.request = request
+        if delivery.receipt is None:
+            options["callback"] = partial(_requeue_if_unsent, options["callback"])
         delivery.job = apply_async(*arguments, **options)
         if delivery.job is None:  # The pool is closed, or has run the task already.
             delivery.request = None
@@ -291,6 +295,19 @@ class Intake(bootsteps.StartStopStep):  # type: ignore[misc]
             return
         sending = start_thread("redpaxos-celery", partial(_send_again, delivery, delivery.receipt))
         self._last_steps.append(lambda: sending.join(STOP_SECONDS if _is_set(state.should_terminate) else None))
+
+
+def _requeue_if_unsent(report: Callable[[Any], object], outcome: tuple[bool, Any, float]) -> None:
+    """Report a task's outcome, but requeue the task if it could not send its retry or its successor.
+
+    Celery would acknowledge it, which fails on its own broker during such an outage, but succeeds here.
+    """
+    has_failed, failure, _ = outcome
+    error = failure.exception if has_failed else None
+    error = error.exc if isinstance(error, ExceptionWithTraceback) else error
+    if isinstance(error.reason if isinstance(error, Reject) else error, OperationalError):
+        failure.exception = Reject(error, requeue=True)
+    report(outcome)
 
 
 def _send_again(delivery: _Delivery, receipt: Reply[bool]) -> None:

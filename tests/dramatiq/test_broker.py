@@ -222,6 +222,25 @@ def test_a_retry_outlasts_an_outage_that_is_longer_than_the_timeout(nodes):
     assert len(calls) == 2
 
 
+def test_a_time_limit_that_interrupts_the_retry_loses_neither_the_message_nor_the_thread(broker, monkeypatch):
+    calls = []
+
+    def interrupt(*arguments, **options):
+        raise TimeLimitExceeded
+
+    @dramatiq.actor(broker=broker)
+    def charge():
+        calls.append("called")
+        if len(calls) == 1:
+            raise ValueError("declined")
+
+    charge.send()
+    monkeypatch.setattr(TaskQueue, "send", interrupt)
+    with working(broker, thread_count=1):
+        broker.join("default", timeout=DEADLINE)
+    assert len(calls) == 2
+
+
 def test_values_that_are_not_json_arrive(broker):
     calls, note = recording(broker)
     with working(broker):

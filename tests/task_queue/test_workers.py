@@ -133,6 +133,39 @@ def test_no_task_is_lost_or_repeated_when_redis_restarts_empty(cluster, open_sho
     assert repeats(shop) == set()
 
 
+SENDERS = """
+from celery import signals
+
+@app.task(name="retrying", bind=True)
+def retrying(task, number):
+    if not task.request.retries:
+        perform(0, gate="outage")
+        raise task.retry(countdown=0)
+    perform(number)
+
+@signals.task_postrun.connect
+def note_end(**_):
+    note("ended", 0)
+"""
+
+
+@pytest.mark.parametrize("program", ["retrying.delay(1)", "(work.si(0, 0, 'outage') | work.si(1)).delay()"])
+def test_a_task_with_acks_late_runs_again_if_it_cannot_send_while_celerys_redis_is_down(
+    cluster, open_shop, stack, program
+):
+    broker = stack.enter_context(RedisServer())
+    shop = open_shop(cluster, "celery", LATE, SENDERS, BROKER=broker.url)
+    shop.run(program)
+    shop.worker(1)
+    until(lambda: shop.events("started"))
+    broker.kill()
+    shop.open_gate("outage")
+    until(lambda: shop.events("ended") or "raised" in shop.log.lower())
+    broker.start()
+    await_end(cluster, shop, range(2))
+    assert shop.counts("finished")[1] == 1
+
+
 def test_a_cold_shutdown_returns_the_running_tasks_with_acks_late(cluster, open_shop):
     shop = open_shop(cluster, "celery", LATE, TTL="3600")
     shop.run("for n in range(4): send(n, 0, 'long')")
