@@ -13,7 +13,7 @@ from pathlib import Path
 import click
 
 PEER_PROGRAMS = Path(__file__).parent / "peers" / "build"
-_PACKAGES = ("redpaxos", "pykka", "redis", "hiredis", "msgspec", "fakeredis")
+_PACKAGES = ("redpaxos", "pykka", "redis", "hiredis", "msgspec", "zlib-ng", "fakeredis")
 
 
 def gather(data_directory: Path) -> dict[str, str]:

@@ -25,9 +25,10 @@ Other modules ask the questions below instead of testing for a form. Each answer
 type error until all questions are answered for it. A question reads only the value's header, unless it says otherwise.
 """
 
-import zlib
 from enum import Enum, auto
 from typing import assert_never
+
+lazy from zlib_ng.zlib_ng import crc32
 
 from redpaxos.protocol.slots.batch import decode_skeleton
 from redpaxos.protocol.slots.packs import is_packed
@@ -97,7 +98,7 @@ def purge_mark(batch: Batch) -> int | None:
 def chosen_checksum(value: bytes, batch: Batch) -> int:
     """Return the CRC-32 of a slot's value as chosen, even if it was rewritten later. `batch` is the decoded value."""
     checksum = purge_mark(batch)
-    return zlib.crc32(value) if checksum is None else checksum
+    return crc32(value) if checksum is None else checksum
 
 
 # ---- what a form permits ---------------------------------------------------------------------------------------------

@@ -11,9 +11,10 @@ requested digest, because a diverged log and a diverged state need different rep
 If a command's result is an exception, the digest includes only its type (machines/raised.py).
 """
 
-import zlib
 from collections import OrderedDict
 from collections.abc import Iterable, Mapping
+
+from zlib_ng.zlib_ng import crc32
 
 from redpaxos.machines.class_port import OLD_STATE_ADVICE, ClassMachine
 from redpaxos.paxos.machines.port import Machine
@@ -40,7 +41,7 @@ _RAISED_PREFIX = b"\xffraised\0"
 
 
 def _seed(first_revision: int) -> int:
-    return zlib.crc32(b"%d" % first_revision)
+    return crc32(b"%d" % first_revision)
 
 
 class Digests:
@@ -71,11 +72,11 @@ class Digests:
             raised = None if result.kind is ResultKind.DONE else raised_in(result)
             compared = result.bodies if raised is None else (_RAISED_PREFIX, raised.type_name.encode())
             # Hash the results one at a time, because together they may be large.
-            self.of_results = zlib.crc32(b"".join((client.encode(), *compared)), self.of_results)
+            self.of_results = crc32(b"".join((client.encode(), *compared)), self.of_results)
 
     def add_erasures(self, digest: int) -> None:
         """Add the digest of all erased revisions to the running digest, as the result of an erasure."""
-        self.of_results = zlib.crc32(b"%d" % digest, self.of_results)
+        self.of_results = crc32(b"%d" % digest, self.of_results)
 
     def add_slot(self, learned: Learned, batch: Batch) -> None:
         """Add a slot's entries to the running hash of the log, before the slot is executed.
@@ -91,7 +92,7 @@ class Digests:
         if learned.command_count:
             checksum = chosen_checksum(learned.value, batch)
             entries = b"%d %d %d;" % (learned.first_revision, learned.command_count, checksum)
-            self.of_log = zlib.crc32(learned.notes, zlib.crc32(entries, self.of_log))
+            self.of_log = crc32(learned.notes, crc32(entries, self.of_log))
 
     @property
     def has_entries(self) -> bool:
@@ -107,7 +108,7 @@ class Digests:
         digests = [(name, machine.digest()) for name, machine in sorted(self._machines.items())]
         machines = [(name, digest) for name, digest in digests if digest != self._initial_digests[name]]
         state = f"{sessions.clock} {sessions.opened_count} {len(sessions)} {machines}"
-        of_state = zlib.crc32(state.encode())
+        of_state = crc32(state.encode())
         if self.of_log is None:
             self._by_slot[slot] = _append_bits(self.of_results, of_state, _STATE_BITS)
         else:

@@ -19,7 +19,7 @@ MUTANTS = (
         "the log's hash covers a purged value in place of the chosen one",
         "Digests.add_slot",
         "chosen_checksum(learned.value, batch)",
-        "zlib.crc32(learned.value)",
+        "crc32(learned.value)",
         "a node whose log is right does not stop",
         LOG + "test_purged_slots_give_the_same_digest_in_a_replay_and_on_a_replica_that_lags",
     ),
