@@ -18,6 +18,7 @@ from redpaxos.protocol.slots.forms import (
     marked_as_reduced,
     purge_mark,
 )
+from redpaxos.protocol.slots.packed_pages import has_only_entries
 from redpaxos.protocol.slots.packs import is_packed, pack, packs_of, skeleton_of
 from redpaxos.protocol.slots.placeholders import DROPPED, digest_in, hiding, trimmed_value, trimmed_values
 from redpaxos.protocol.slots.tombstones import CompactedSlot, Tombstone, encode_compacted
@@ -89,6 +90,9 @@ def reduced(learned: Learned, store_reader: StoreReader) -> bytes | None:
 
     The slot must be truncated, and have no trimmed entry (replica/execution/reducer.py).
     """
+    # Besides its commands, such a slot has at most a few small actions.
+    if has_only_entries(learned):
+        return None
     batch = decode_skeleton(learned.value)
     if len(batch.actions) == 1 or not can_be_executed(learned.value):
         return None
