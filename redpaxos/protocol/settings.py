@@ -18,7 +18,7 @@ _LONGEST_SECONDS = 24 * 60 * 60
 # One message may hold a page, a batch and a value together. The other half of the frame is for overhead.
 _TOGETHER_BYTES = FRAME_BYTES // 2
 # The default of batch_bytes shrinks as far as the second size, to make room for a large value_bytes or page_bytes.
-_BATCH_BYTES = 256 * 1024
+_BATCH_BYTES = 1024 * 1024
 _SHRUNK_BATCH_BYTES = 64 * 1024
 _PAGE_PAUSE_SECONDS = 0.05
 # A copy of the log or of the votes is long once it has reached this size.
@@ -30,7 +30,6 @@ SHARED_SETTINGS = (
     "retention_days",
     "duplicate_window_days",
     "value_bytes",
-    "batch_bytes",
     "page_bytes",
     "heartbeat_seconds",
     "election_timeout_seconds",

@@ -62,7 +62,7 @@ def test_sizes_that_would_not_fit_a_frame_are_refused(name: str) -> None:
         msgspec.structs.replace(largest, **{name: FRAME_BYTES // 2 - rest + 1}).checked()
 
 
-@pytest.mark.parametrize(("room_kibibytes", "limit_kibibytes"), [(64, 64), (100, 100), (256, 256), (5000, 256)])
+@pytest.mark.parametrize(("room_kibibytes", "limit_kibibytes"), [(64, 64), (100, 100), (256, 256), (5000, 1024)])
 def test_the_default_batch_shrinks_to_fit_beside_a_large_value(room_kibibytes: int, limit_kibibytes: int) -> None:
     settings = Settings(value_bytes=FRAME_BYTES // 2 - Settings().page_bytes - room_kibibytes * 1024).checked()
     assert batch_limit(settings) == limit_kibibytes * 1024

@@ -58,7 +58,7 @@ def action_size(action: Action) -> int:
             values = action.values
             size = sum(map(len, values)) + _VALUE_BYTES * len(values) + len(action.id) + len(action.after)
             for part in action.parts:
-                size += len(part.stream)
+                size += len(part.stream) * part.count  # Each entry in a page repeats the name.
             return size
         case Operations():
             return operations_size(action)

@@ -32,7 +32,7 @@ from redpaxos.protocol.values import PACKED_LABELS, Action, Append, Batch, Comma
 _HEADER = struct.Struct(">2sIIII")
 _REFERENCE = struct.Struct(">II")
 # A pack's values have at most this size, unless it has only one. Larger packs compress better, but slow each read.
-_PACK_BYTES = 8 * 1024
+_PACK_BYTES = 12 * 1024
 # Higher levels take longer, and gain nothing on packs of this size.
 _LEVEL = 1
 # A batch is packed if its values have this size, and their first pack shrinks to this share.

@@ -95,10 +95,11 @@ SWEEP = "sweep"
 # The timer for processing the next slice of the backlog, which keeps each cycle short.
 BACKLOG = "backlog"
 _BACKLOG_PAUSE_SECONDS = 0.01
+_SLICE_COUNT = 1000
 # While this many commands or bytes are pending, a leader accepts no more published proposals, because they would delay
-# all other requests.
-_IN_FLIGHT_COUNT = 1000
-_IN_FLIGHT_BYTES = 2 * 1024 * 1024
+# all other requests. That is room for two full batches.
+_IN_FLIGHT_COUNT = 2000
+_IN_FLIGHT_BYTES = 3 * 1024 * 1024
 # A node that does not lead keeps at most this many proposals without an id.
 _ANONYMOUS_COUNT = 10_000
 # The maximum number of duplicates per id.
@@ -643,7 +644,7 @@ class CommandHandler(CommandResponder, ObservingEntries):
         """Move proposals from the backlog to the queue, up to the in-flight limit."""
         answers: list[Effects] = []
         while self._backlog.by_id and self._room_in_flight():
-            if len(answers) == _IN_FLIGHT_COUNT:
+            if len(answers) == _SLICE_COUNT:
                 answers.append(_CONTINUE_BACKLOG)
                 break
             kept = self._backlog.take()
@@ -866,8 +867,8 @@ class CommandHandler(CommandResponder, ObservingEntries):
 
     def _expire_backlog(self) -> Effects:
         """Reject a limited number of the proposals that expired before any leader accepted them."""
-        expired = self._backlog.take_expired(_IN_FLIGHT_COUNT)
-        parts = [_CONTINUE_BACKLOG] if len(expired) == _IN_FLIGHT_COUNT else []
+        expired = self._backlog.take_expired(_SLICE_COUNT)
+        parts = [_CONTINUE_BACKLOG] if len(expired) == _SLICE_COUNT else []
         for kept in expired:
             doubt = DECIDED_BEFORE if kept.may_be_decided else self._timeout(kept)
             parts.append(self._answer(kept, self._look_up(kept.command) or doubt))

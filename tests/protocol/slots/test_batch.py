@@ -4,7 +4,7 @@ import pytest
 
 from redpaxos.protocol.errors import InvariantViolation
 from redpaxos.protocol.slots.batch import action_size, decode_batch, encode_batch, in_pages
-from redpaxos.protocol.values import Batch, CloseSession, Command, OpenSession, Operations
+from redpaxos.protocol.values import Append, Batch, CloseSession, Command, OpenSession, Operations, Part
 from tests.helpers.node_context import BLUE, FIRST, GREEN, RED, batch
 
 HUGE = Command("huge", b'"' + b"x" * 1_000_000 + b'"')
@@ -29,6 +29,7 @@ def test_a_chosen_value_that_is_not_a_batch_stops_the_node(value: bytes) -> None
 def test_the_size_of_an_action_grows_with_what_it_carries() -> None:
     assert action_size(Command("id", b"12345")) > action_size(Command("id", b"1")) > 1
     assert action_size(Operations(1, 1, 0, "kv", (b"12345",))) > action_size(Operations(1, 1, 0, "kv", (b"1",))) > 1
+    assert action_size(Append("id", (b"1",) * 1000, parts=(Part("s" * 256, 1000),))) > 256_000
     assert action_size(OpenSession("c", 1, 1000)) > 1
     assert action_size(CloseSession(1)) > 1
 

@@ -61,9 +61,10 @@ def test_a_follower_keeps_a_burst_while_the_leader_works_on_it_and_then_proposes
         execute(handler, command)
         assert sweeps(handler, 1).announce == ()
     assert handler.handle("p1", Elected(FIRST, 0)).send_local == (Propose(BURST[50:1050]),)
-    assert (handler.json_room(), handler.backlog_count) == (0, 1450)
-    assert execute(handler, *BURST[50:1050]).send_local == (Propose(BURST[1050:2050]),)
-    assert execute(handler, *BURST[1050:2050]).send_local == (Propose(BURST[2050:]),)
+    assert handler.handle("p1", Expired(BACKLOG)).send_local == (Propose(BURST[1050:2050]),)
+    assert handler.handle("p1", Expired(BACKLOG)).send_local == ()
+    assert (handler.json_room(), handler.backlog_count) == (0, 450)
+    assert execute(handler, *BURST[50:1050]).send_local == (Propose(BURST[2050:]),)
     assert handler.json_room() == 550
 
 
@@ -105,7 +106,7 @@ def test_a_new_leader_refuses_the_proposals_of_which_it_could_keep_only_the_id()
 
 def test_large_commands_in_flight_leave_room_for_just_one_published_proposal():
     handler = leading()
-    handler.handle("c1", submit(*(Command(name, b'"%b"' % (b"x" * 1_000_000)) for name in "abc")))
+    handler.handle("c1", submit(*(Command(name, b'"%b"' % (b"x" * 1_000_000)) for name in "abcd")))
     assert handler.json_room() == 1
     publish(handler, BLUE)
     assert handler.json_room() == 0
