@@ -10,6 +10,7 @@ These commands, each after `python -m`, give the figures of docs/performance.md,
     benchmarks publishers
     benchmarks brokers
     benchmarks broker-faults
+    benchmarks sharing
     benchmarks peers
     benchmarks events
     benchmarks failover

@@ -21,6 +21,7 @@ from benchmarks.jobs.footprint import compare_footprints
 from benchmarks.jobs.publishers import compare_publishers
 from benchmarks.peers.comparison import compare_peers
 from benchmarks.report import print_run, write_json
+from benchmarks.sharing import compare_sharing
 from benchmarks.systems.processes import THIS_CHECKOUT, Checkout, ProcessError
 from benchmarks.task_queues import compare_faults, compare_speeds
 from benchmarks.transports import compare_transports
@@ -178,6 +179,14 @@ def brokers(rounds: int, tasks: int) -> None:
 def broker_faults(faults: tuple[str, ...]) -> None:
     """Count the tasks that those brokers lose and repeat, under all faults or the named ones."""
     _print(compare_faults(faults))
+
+
+@main.command()
+@_rounds_option(3)
+@_seconds_option(20.0)
+def sharing(rounds: int, seconds: float) -> None:
+    """Compare how long jobs wait when four workers share a mix of short and long ones."""
+    _print(compare_sharing(rounds, seconds))
 
 
 @main.command()

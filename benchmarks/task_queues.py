@@ -40,7 +40,8 @@ class _Setup(NamedTuple):
 
 
 @contextmanager
-def _set_up(kind: str, *, is_ours: bool, has_sentinel: bool = False) -> Iterator[_Setup]:
+def set_up(kind: str, *, is_ours: bool, has_sentinel: bool = False, source: str = "") -> Iterator[_Setup]:
+    """Run the servers for an application of this kind. `source` is added to its module."""
     library, settings = _KINDS[kind]
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -62,7 +63,7 @@ def _set_up(kind: str, *, is_ours: bool, has_sentinel: bool = False) -> Iterator
             cluster = Cluster(server, directory, url=url, inside=lambda _: IN_CHECKOUT, forks=False)
             stack.enter_context(cluster).start()
             variables |= {"REDPAXOS_CLUSTER": cluster.name, "REDPAXOS_REDIS": url}
-        yield _Setup(stack.enter_context(Shop(library, directory / "shop", **variables)), server, cluster)
+        yield _Setup(stack.enter_context(Shop(library, directory / "shop", source, **variables)), server, cluster)
 
 
 # ---- speed -----------------------------------------------------------------------------------------------------------
@@ -74,7 +75,7 @@ def compare_speeds(round_count: int, task_count: int) -> Iterator[str]:
     for number in range(round_count):
         for kind in _KINDS:
             for is_ours in (True, False) if number % 2 else (False, True):
-                with _set_up(kind, is_ours=is_ours) as setup:
+                with set_up(kind, is_ours=is_ours) as setup:
                     figures[kind, is_ours].append(_measure_speed(setup.shop, task_count))
     rows = []
     for index, load in enumerate(["backlog", "sending"]):
@@ -159,7 +160,7 @@ def _run_fault(fault: str, kind: str, *, is_ours: bool) -> tuple[str, str]:
     """Let two workers, of four tasks at a time, meet a fault amid a backlog."""
     if fault == _LEADER and not is_ours:
         return "–", "it has no leader"
-    with _set_up(kind, is_ours=is_ours, has_sentinel=fault == _SENTINEL) as setup:
+    with set_up(kind, is_ours=is_ours, has_sentinel=fault == _SENTINEL) as setup:
         shop = setup.shop
         workers = [shop.worker(4), shop.worker(4)]
         # Each worker shows that it is up by starting tasks that wait.

@@ -10,7 +10,7 @@ import pytest
 from click.testing import CliRunner
 
 from benchmarks import __main__ as commands
-from benchmarks import bench, large_log, task_queues, transports, work_queue
+from benchmarks import bench, large_log, sharing, task_queues, transports, work_queue
 from benchmarks.calls import CALLS
 from benchmarks.events import comparison as events
 from benchmarks.jobs import comparison as jobs
@@ -111,6 +111,11 @@ def test_brokers_are_compared_in_speed(constants):
 def test_brokers_are_compared_under_a_fault(constants):
     constants(task_queues, _KINDS={"Dramatiq": ("dramatiq", {})}, _TASK_SECONDS=0.01, _SETTLE_SECONDS=0)
     assert rows_of("broker-faults leader")["`kill -9` of the leader"][0].startswith("0 / ")
+
+
+def test_sharing_reports_the_waits_of_each_system(constants):
+    constants(sharing, _SYSTEMS=sharing._SYSTEMS[:1], _WORKER_COUNT=2)  # noqa: SLF001
+    assert len(rows_of("sharing --rounds 1 --seconds 0.5")["`consumer run --unordered`"]) == 3
 
 
 @pytest.mark.needs("PostgreSQL")
