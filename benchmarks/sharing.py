@@ -31,7 +31,9 @@ def send(*job):
 client = redpaxos.connect()
 """
 _NO_PREFETCH = "app.conf.worker_disable_prefetch = True"
+# The first job only connects. Its delay would otherwise turn the first arrivals into a burst.
 _SENDER = """
+send(-1, 0)
 began = time.time()
 for number, (at, seconds) in enumerate({jobs}):
     time.sleep(max(0, began + at - time.time()))
