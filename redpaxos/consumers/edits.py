@@ -1,6 +1,6 @@
 """Change the stored state of streams beside running workers: for retries, skips, outcomes and redactions."""
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from itertools import islice
 from time import monotonic
 
@@ -31,11 +31,13 @@ def edit_streams(
     must_write: bool = False,
     claim: Holding | None = None,
     may_quote: bool = False,
+    on_stored: Callable[[Collection[str]], object] = lambda _: None,
 ) -> int:
     """Apply an edit once to each stream that has a key or needs one, or to those in `names`. Return how many changed.
 
     `timeout` applies to each step. With `must_write`, every write that a worker has prepared earlier fails. A
     worker passes its `claim`. With `may_quote`, the edit stores new errors, so it obeys the rule in redaction.py.
+    `on_stored` gets the streams of each successful write.
     """
     # Streams move from the record to keys, so the record goes first.
     while True:
@@ -45,6 +47,7 @@ def edit_streams(
         if not (edited or must_write) or keys.edit_record(stored, edited, timeout, claim):
             break
         _confirm(claim, timeout)
+    on_stored(edited)
 
     def edit_once(_: Record, stragglers: dict[str, Straggler]) -> dict[str, Straggler]:
         """Spare the streams that were skipped in the record and have moved on since, or they would lose two entries."""
@@ -60,7 +63,9 @@ def edit_streams(
     turn_end = _TURN_COUNT
     pages = iter(found)
     while page := list(islice(pages, BATCH_COUNT)):
-        changed.update(_edit_keys(keys, record, edit_once, page, timeout, claim=claim, may_quote=may_quote))
+        for written in _edit_keys(keys, record, edit_once, page, timeout, claim=claim, may_quote=may_quote):
+            on_stored(written)
+            changed.update(written)
         if len(changed) >= turn_end and claim is None and stored.workers:
             keys.thread.pause(_WORKERS_FACTOR * (monotonic() - turn_at))
             turn_at = monotonic()
@@ -79,8 +84,8 @@ def _edit_keys(
     *,
     claim: Holding | None,
     may_quote: bool,
-) -> list[str]:
-    changed: list[str] = []
+) -> Iterator[Collection[str]]:
+    """Edit a page of keys, and yield the streams of each successful write."""
     budget = TimeBudget(timeout)
     batches = [page]
     while batches:
@@ -98,7 +103,7 @@ def _edit_keys(
             batches += [batch[::2], batch[1::2]]
             continue
         if is_done:
-            changed += edited
+            yield edited
             budget.renew()
         elif not budget.left:
             raise NotDoneError(f"the workers of consumer {keys.name!r} keep changing its streams: try again")
@@ -106,7 +111,6 @@ def _edit_keys(
             _confirm(claim, timeout)
             batch = keys.named_keys(record, [each.name for each in batch], timeout)
             batches += [batch[::2], batch[1::2]]
-    return changed
 
 
 def _confirm(claim: Holding | None, timeout: float) -> None:

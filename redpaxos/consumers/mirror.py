@@ -13,6 +13,7 @@ from redpaxos.consumers.shares import unsaved_in
 from redpaxos.locks.holding import Holding
 from redpaxos.machines.kv.consumers import Record, Straggler, Summary, Tally
 from redpaxos.machines.kv.stored_consumers import StoredConsumer
+from redpaxos.protocol.values import Entry
 from redpaxos.rpc.refusals import OverQuotaError, TooLargeError
 
 Changes = dict[str, Straggler | None]
@@ -41,6 +42,15 @@ class Mirror:
         if number not in self._summaries:
             self._summaries[number] = self._tallies[number].summary()
         return self._summaries[number]
+
+    def has_passed(self, record: Record, entry: Entry) -> bool:
+        """Return whether the keys and this stored record prove that a new owner would begin after an entry."""
+        name = record.kind.name_of(entry)
+        number = record.shard_of(name)
+        shard = record.shards[number]
+        places = self._keys[number], record.unsaved, shard.stragglers
+        position = max([each[name].position for each in places if name in each], default=shard.position)
+        return self.edit_count >= 0 and position > entry.revision
 
     def read_edited(self, stored: StoredConsumer, shards: Collection[int]) -> list[StreamKey]:
         """Read the keys of these shards that may have been edited since the last update()."""

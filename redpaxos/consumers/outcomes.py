@@ -4,19 +4,18 @@ from collections.abc import Collection, Sequence
 from functools import partial
 
 from redpaxos.consumers import reservations
+from redpaxos.consumers.dispatcher import Dispatcher
 from redpaxos.consumers.edits import edit_streams
-from redpaxos.consumers.failures import FailureLog
-from redpaxos.consumers.job import Job
 from redpaxos.consumers.redaction import gone_among, redacted
 from redpaxos.consumers.reservations import Outcome
 from redpaxos.locks.holding import Holding
 from redpaxos.machines.kv.consumers import Record, Straggler
 
 
-def store_outcomes(
-    job: Job, claim: Holding, outcomes: Sequence[Outcome], own_shards: Collection[int], failure_log: FailureLog
-) -> None:
+def store_outcomes(dispatcher: Dispatcher, claim: Holding, outcomes: Sequence[Outcome]) -> None:
     """Move the streams of these outcomes past their entries, as a skip would, or give them their failures."""
+    job = dispatcher.job
+    own_shards = dispatcher.schedule.fresh.shards
     by_name: dict[str, list[tuple[Outcome, list[int]]]] = {}
     for outcome in outcomes:
         for name, entries in reservations.by_stream(outcome.call, job.options.kind.name_of).items():
@@ -46,7 +45,14 @@ def store_outcomes(
                 parked[record.stream_of(name), each.position] = each.error
         return {name: each for name, each in edited.items() if each != stragglers[name]}
 
+    def issue_receipts(names: Collection[str]) -> None:
+        """Do this after each write, because the claim may end before the last. A confirmed call has one entry."""
+        with dispatcher.lock:
+            dispatcher.issue_receipts([outcome.call for name in names for outcome, _ in by_name[name]])
+
     has_errors = any(each.failure is not None and each.failure.error for each in outcomes)
-    edit_streams(job.keys, edit, job.request_seconds, names=by_name, claim=claim, may_quote=has_errors)
+    edit_streams(
+        job.keys, edit, job.request_seconds, names=by_name, claim=claim, may_quote=has_errors, on_stored=issue_receipts
+    )
     for (stream, revision), error in parked.items():
-        failure_log.note_parked(stream, revision, error, kind=job.options.kind)
+        dispatcher.failure_log.note_parked(stream, revision, error, kind=job.options.kind)

@@ -10,7 +10,8 @@ from packaging.requirements import Requirement
 
 import redpaxos
 from redpaxos.celery.transport import SERIES
-from redpaxos.errors import GiveUp, RejectedError
+from redpaxos.consumers.keys import ConsumerKeys
+from redpaxos.errors import GiveUp, RejectedError, Retry
 from redpaxos.rpc.futures import Bell, wait_for
 from redpaxos.support.queue_names import consumer_name
 from redpaxos.task_queue import TaskQueue, message_of
@@ -187,6 +188,61 @@ def test_a_commit_whose_answer_is_lost_for_longer_than_the_claim_still_gives_its
         assert receipt.take() == queue.is_empty()
         puller.stop()
         assert puller.wait(DEADLINE_SECONDS)
+
+
+def confirm_and_lose_the_claim_after(write, nodes, worker, call, monkeypatch):
+    """Cut a worker off after its next write of this kind. Return its receipt."""
+    original = getattr(ConsumerKeys, write)
+
+    def write_and_cut_off(keys, *arguments):
+        revision = original(keys, *arguments)
+        if revision and keys.thread is worker.client.kv.session.thread:
+            setattr(ConsumerKeys, write, original)
+            nodes.cut_off(worker.client)
+        return revision
+
+    def workers():
+        return keys.read(DEADLINE_SECONDS)[0].workers
+
+    keys = ConsumerKeys(nodes.connect().kv, "mails")
+    count = len(workers())
+    monkeypatch.setattr(ConsumerKeys, write, write_and_cut_off)
+    receipt = worker.puller.confirm(call)
+    eventually(lambda: len(workers()) < count)
+    time.sleep(2)  # A request of the worker times out.
+    nodes.reconnect(worker.client)
+    assert wait_for(receipt, DEADLINE_SECONDS)
+    return receipt.take()
+
+
+@pytest.mark.slow
+def test_a_retried_task_gets_its_receipt_if_only_its_key_is_written(nodes, monkeypatch):
+    """That write acknowledges the task, so no other worker would start it."""
+    queue = TaskQueue(nodes.connect(), "mails")
+    queue.send(b"tea")
+    worker = Worker(nodes, ttl=4)
+    worker.puller.end(worker.pull(), Retry(after=3))
+    assert confirm_and_lose_the_claim_after("write_keys", nodes, worker, worker.pull(), monkeypatch)
+    eventually(queue.is_empty)
+    assert worker.puller.pull() is None
+    worker.leave()
+
+
+@pytest.mark.slow
+def test_a_reserved_task_gets_its_receipt_if_an_outage_follows_its_edit(nodes, monkeypatch):
+    monkeypatch.setattr("redpaxos.task_queue.TIMEOUT_SECONDS", 2.0)
+    queue = TaskQueue(nodes.connect(), "mails")
+    queue.send(b"tea")
+    worker = Worker(nodes, ttl=4)
+    call = worker.pull()
+    other = Worker(nodes)
+    worker.puller.stop()
+    eventually(lambda: call.is_reserved)
+    assert confirm_and_lose_the_claim_after("edit_keys", nodes, worker, call, monkeypatch)
+    eventually(queue.is_empty)
+    assert other.puller.pull() is None
+    worker.leave()
+    other.leave()
 
 
 @pytest.mark.slow
