@@ -33,7 +33,8 @@ def disk_of(directory: Path | None) -> Disk:
 def machine_id() -> str:
     """Return an id that all nodes on this machine share.
 
-    On Linux, nodes in containers share it too, although they have their own host names.
+    On Linux, nodes in containers share it too, although they have their own host names. LXC and systemd-nspawn give
+    each container an id of its own, as if it were a virtual machine.
     """
     try:
         return Path("/proc/sys/kernel/random/boot_id").read_text().strip()
