@@ -34,6 +34,8 @@ _DUE_END = len(QUEUE) + 12
 _ID_START = _DUE_END + 16
 # A cancelled id stays in use for this long after it would have been due.
 _CANCELLED_MILLISECONDS = 24 * 60 * 60 * 1000
+# A larger value is compared by its bytes. A slot may cancel hundreds, and parsing them would delay the heartbeats.
+_PARSED_BYTES = 4096
 
 
 class Status(IntEnum):
@@ -85,7 +87,8 @@ class Held(Struct, frozen=True, array_like=True, gc=False):
 
     def digest(self) -> int:
         """Return a digest that is the same for a retry."""
-        return value_digest(f"{self.stream!a}{_canonical(bare(self.value))}".encode())
+        value = bare(self.value)
+        return value_digest(ascii(self.stream).encode() + (value if len(value) > _PARSED_BYTES else _canonical(value)))
 
 
 class Totals(Struct, array_like=True, gc=False):
@@ -128,12 +131,14 @@ _decode_totals = msgspec.msgpack.Decoder(Totals).decode
 _ABSENT = Ticket(Status.ABSENT)
 
 
-def _canonical(value: bytes) -> str:
+def _canonical(value: bytes) -> bytes:
     """Return a text that is equal for the values that is_same_json() finds equal. Stored digests depend on its form."""
     try:
-        return ascii(json.loads(value, parse_int=str.encode, parse_float=str.encode, object_hook=_sorted_items))
+        return ascii(
+            json.loads(value, parse_int=str.encode, parse_float=str.encode, object_hook=_sorted_items)
+        ).encode()
     except ValueError, RecursionError:
-        return ascii(value)
+        return ascii(value).encode()
 
 
 def _sorted_items(members: dict[str, object]) -> tuple[tuple[str, object], ...]:

@@ -82,6 +82,13 @@ def test_digests_differ_exactly_where_a_retry_does():
     assert Held("s", b'<{"k":"v"}\n{"b": 2, "a": "\\u0041"}').digest() == Held("s", b'{"a":"A","b":2}').digest()
 
 
+def test_a_large_value_is_digested_without_parsing_it():
+    """Each replica computes this for a cancellation, between two heartbeats."""
+    value = b'{"a":"%s","b":2}' % (b"x" * 4096)
+    assert Held("s", value).digest() == Held("s", b'<{"k":"v"}\n' + value).digest()
+    assert Held("s", value).digest() not in (Held("t", value).digest(), Held("s", value + b" ").digest())
+
+
 def test_the_index_of_a_stream_has_no_ids_of_a_longer_name():
     store = store_after(HOLD, Hold("b", 1, Held("ann/mail", b"1")))
     assert list(items_of(store, index_of("ann"))) == [index_of("ann") + "mail"]
