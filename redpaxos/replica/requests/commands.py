@@ -665,6 +665,9 @@ class CommandHandler(CommandResponder, ObservingEntries):
                 if request.age >= SWEEPS_PER_TIMEOUT:
                     # The command has timed out. If it were requeued, it would only be withdrawn again.
                     effects += self._settle(request, self._timeout(request))
+        # Later commands may already wait for room, and must not overtake these.
+        queued = self._waiting.unproposed
+        self._waiting.unproposed = {key: each for key, each in self._waiting.by_key.items() if key in queued}
         return effects
 
     def _stop_leading(self) -> Effects:

@@ -13,7 +13,7 @@ from redpaxos.protocol.published.announcements import repetition
 from redpaxos.protocol.settings import Settings
 from redpaxos.protocol.values import Command, Entry
 from tests.helpers.handlers import lone_command_handler
-from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context
+from tests.helpers.node_context import BLUE, COMPETING_BALLOT, FIRST, GREEN, RED, context, empty_store
 from tests.replica.requests.command_handlers import (
     BLUE_ENTRY,
     SWEEPING,
@@ -201,6 +201,18 @@ def test_two_equal_commands_without_an_id_are_both_proposed_again() -> None:
     handler.handle("p1", json_request(GREEN))
     handler.handle("p1", Withdrawn((GREEN, GREEN)))
     assert handler.handle("p1", json_request(RED)).send_local == (Propose((GREEN, GREEN, RED)),)
+
+
+def test_withdrawn_proposals_stay_ahead_of_one_that_has_waited_for_room() -> None:
+    node = context()
+    handler = lone_command_handler(LOG, node, empty_store())
+    handler.handle("p1", Elected(FIRST, 0))
+    handler.handle("p1", json_request(GREEN))
+    node.room.is_short = True
+    handler.handle("p1", json_request(RED))
+    handler.handle("p1", Withdrawn((GREEN,)))
+    node.room.is_short = False
+    assert handler.handle("p1", json_request(BLUE)).send_local == (Propose((GREEN, RED, BLUE)),)
 
 
 def test_of_two_equal_commands_the_proposed_one_counts_as_executed() -> None:
