@@ -75,6 +75,7 @@ _ROUND_NUMBER = 0
 # A released value is further from its due time than this only if the clocks were set back.
 _SKEW_MILLISECONDS = 3000
 _NO_TIME = "unknown: no majority of the members agrees on the time: correct their clocks, and start any that is down"
+_NO_ENTRY = "unknown: the value is due, but is not yet in the log"
 _FULL = (
     "unknown: the delayed proposals fill their limit of {:,} bytes, with {:,} waiting values and with the cancelled "
     "ids, which count until a day after their due times: "
@@ -293,9 +294,11 @@ class DelayHandler:
             if actions:
                 self._proposed[number] = self._queued.pop(number)
                 parts += [report, sending_local(Propose(actions))]
-            elif request.delay.value and request.deadline <= self._context.time.milliseconds:
-                # A value waits only for the clocks, and later requests would wait behind it.
-                parts.append(_refusal(self._take(number), _NO_TIME))
+            elif request.deadline <= self._context.time.milliseconds:
+                # Later requests would wait behind it. A value waits for the clocks, and a cancellation for the entry.
+                self._take(number)
+                if request.delay.value or not request.client:  # A client repeats its cancellation.
+                    parts.append(_refusal(request, _NO_TIME if request.delay.value else _NO_ENTRY))
         return merge_effects(parts)
 
     def _actions_for(self, number: int, delay: Delay, now: int) -> tuple[tuple[Action, ...], Effects]:

@@ -170,6 +170,23 @@ def test_a_cancellation_that_is_too_late_waits_for_the_entry(leader):
     assert leader.ids() == ["mail"]
 
 
+def test_late_cancellations_that_wait_for_room_expire_and_give_way(leader):
+    leader.hold_votes()
+    leader.tick(5000)
+    leader.context.room.is_short = True
+    leader.vote(until_idle=True)
+    for number in range(300):
+        leader.receive(Delay(number, "mail"), "client")
+    assert leader.ask(cancel="mail") == []
+    assert leader.ask(cancel="other") == []
+    answers = leader.tick(3000) + leader.tick()
+    assert answers == [
+        {"group": "log", "cancel": "mail", "reason": "unknown: the value is due, but is not yet in the log"},
+        {"cancel": "other", "status": "absent"},
+    ]
+    assert leader.ids() == []
+
+
 def test_a_cancellation_completes_a_release_after_all_clocks_went_back(leader):
     leader.hold_votes()
     leader.tick(5000)
