@@ -89,3 +89,13 @@ def test_an_old_worker_cannot_join_a_serial_consumer_and_an_old_seek_keeps_it_se
         with pytest.raises(OldClientError, match="THIS CONSUMER IS SERIAL"):
             old("client.consumer('billing').run(print, follow=False)")
     assert (workers.status().serial, workers.status().next_revision) == (True, 1)
+
+
+def test_an_old_worker_continues_a_serial_consumer_that_is_converted_back(cluster, workers, previous_release):
+    workers.append(3)
+    workers.drain(serial=True)
+    with previous_release.client(cluster) as old, cluster.client() as client:
+        client.consumer("billing").convert("ordered")
+        revision = client.propose("tea").revision
+        old("seen = []; client.consumer('billing').run(lambda entry: seen.append(entry.revision), follow=False)")
+        assert old("seen") == [revision]

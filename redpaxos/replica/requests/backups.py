@@ -77,7 +77,7 @@ _BACKUP_COUNT = 4
 # Notes are small, so a full page of them would keep the event loop from its other work for too long.
 _NOTES_BYTES = 128 * 1024
 _ABANDONED = f"it has restarted, waited for a minute, or started {_BACKUP_COUNT} later backups"
-_OUTDATED_READER = "this program would not save the keys of delayed values. Upgrade it to redpaxos 0.16"
+_OUTDATED_READER = "this program would not save the keys of delayed values. Upgrade the program to redpaxos 0.16"
 _LACKS_ERASURE = "it lacks an erasure. Let it catch up or, if the other nodes are lost, restart it"
 # Copying the keys frees all garbage in one step, so the client must retry while there are more garbage items than this.
 _LEFTOVER_COUNT = 20_000
