@@ -173,6 +173,23 @@ def test_the_key_with_a_skip_stays_until_the_stored_shard_has_passed_the_entry(s
     assert schedule.take_changes() == {"a": None}
 
 
+def test_the_key_with_a_success_stays_until_the_stored_shard_has_passed_the_entry():
+    """Celery may have started a task because of that key. A lost worker has written it, but not its shards."""
+    bench = Bench("ba")
+    schedule = bench.schedule
+    schedule.restore("a", Straggler(2, 2, 1), bench.now, has_key=True)
+    schedule.add_read(schedule.next_read(), bench.log[1:], 3)
+    schedule.succeed(schedule.start(bench.log[1], bench.now), bench.now)
+    assert schedule.take_changes()["a"].position == 3
+    assert bench.drain() == [1]
+    schedule.adopt_record([Shard(2)] * SHARD_COUNT, Holds())
+    schedule.sweep(bench.now)
+    assert schedule.take_changes() == {}
+    schedule.adopt_record([Shard(3)] * SHARD_COUNT, Holds())
+    schedule.sweep(bench.now)
+    assert schedule.take_changes() == {"a": None}
+
+
 def test_a_skip_that_arrives_late_is_no_retry_of_the_next_entry():
     bench = Bench("aa", attempts=1)
     bench.drain({1: KeyError()})
