@@ -46,6 +46,7 @@ PACKAGE = {"deli/__init__.py": "", "deli/cook.py": "old", "deli/prices.py": "old
         ("deli.cook", PACKAGE, {"deli/README": "new"}, ""),
         ("deli.cook", {}, PACKAGE, ""),
         ("deli.cook", PACKAGE, {}, ""),
+        ("redpaxos.actors", {}, {"redpaxos/__init__.py": "another version"}, ""),
         ("", {}, {}, ""),
     ],
 )

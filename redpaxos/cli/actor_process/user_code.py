@@ -30,6 +30,8 @@ def hidden_file_problem(module_name: str) -> str:
 
 
 def _compare_copies(package: str, *inner: str) -> str:
+    if package == "redpaxos":  # A stock actor is no user's code, and may be started in a clone of another version.
+        return ""
     used = find_spec(package)
     local = PathFinder.find_spec(package, [os.getcwd()])
     if used is None or local is None:
