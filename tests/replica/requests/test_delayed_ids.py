@@ -199,7 +199,7 @@ def test_a_program_that_would_drop_the_keys_gets_no_backup(release, dues):
     leader = leader_with_mail()
     leader.tick(5000)
     (page,) = leader.receive(ReadBackup(7, 1, Section.LOG, 1, release=release), "c")
-    assert ([entry.due for entry in page.entries], "Upgrade it" in page.problem) == (dues, not dues)
+    assert ([entry.due for entry in page.entries], "Upgrade the program" in page.problem) == (dues, not dues)
 
 
 def test_many_rows_share_a_slot_and_only_a_leader_answers():
