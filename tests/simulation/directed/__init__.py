@@ -10,4 +10,5 @@ clocks      a correction of the clocks that no poll confirms
 erasures    replicas that lack an erasure, and copies that a wipe could miss
 producers   producers that resume after a trim
 restores    polls, restarts and decrees during a restore
+sessions    an expiry that a deposed leader proposes
 """

@@ -1,7 +1,6 @@
 """Lead replicas to miss an erasure or a trim, and leave copies of a value where a wipe could overlook them."""
 
 import io
-import json
 from contextlib import suppress
 from functools import partial, wraps
 from itertools import count
@@ -14,10 +13,11 @@ from redpaxos.admin.backup.source import take_backup
 from redpaxos.errors import ConflictError, NotDoneError, TrimmedError
 from redpaxos.protocol.groups import LOG
 from redpaxos.protocol.store.damage import Damage
-from redpaxos.protocol.values import ERASED, Command
+from redpaxos.protocol.values import ERASED
 from redpaxos.replica.scrub.repair import is_damaged
+from redpaxos.rpc.log_reader import LoggedCommand
 from redpaxos.simulation.checkers.pages import PAGES
-from redpaxos.simulation.scenarios.plan import CHANNELS, CLUSTER
+from redpaxos.simulation.scenarios.plan import CLUSTER
 from tests.helpers.backup_checker import at_stage
 from tests.helpers.retention import truncate
 from tests.simulation.directed.running import (
@@ -50,7 +50,6 @@ class _ErasingSimulation(DirectedSimulation):
         self.cluster.lists_non_members = True
         self.cluster.disk_observer = RowChecker(self.invariants, self.world.fired)
         self._hiding = HidingChecker(self.invariants, self.nodes, self.world.fired)
-        self._publisher = self.network.endpoint(f"{USER}publisher")
         self._numbers = count()
 
     def _inspect(self, endpoint, channel, payload):
@@ -79,11 +78,6 @@ class _ErasingSimulation(DirectedSimulation):
             thread.join()
         self.sleep(0.3)
         return self.log.streams["contested"][-1]
-
-    def publish(self, value):
-        request = {"id": f"published-{next(self._numbers)}", "value": value}
-        self.invariants.requests.note_command(LOG, Command(request["id"], json.dumps(value).encode()))
-        self._publisher.publish(CHANNELS.json_channel("propose"), json.dumps(request).encode())
 
     def erase(self, client, *revisions):
         self._hiding.requested.update(revisions)
@@ -236,11 +230,15 @@ def stale_reads(run, client):
         with losing(run.network, lambda source, target, kind: target.startswith(USER) and source != follower):
             yield from entries
 
+    def read_slots(**options):
+        actions = (action for slot in client.slots(**options) for action in slot.actions)
+        return (action for action in actions if isinstance(action, LoggedCommand) and action.revision)
+
     run.append(client, 6)
     run.sleep(0.3)
     with cut_off(run.network, follower):
         run.erase(client, 6)
-        for read in (client.log, client.stream(_STREAM).read):
+        for read in (client.log, client.stream(_STREAM).read, read_slots):
             run.check_confirmed(continued_on_follower(read(timeout=3)))
             run.check_confirmed(read(needs_quorum=True, node=follower, timeout=1))
 

@@ -15,7 +15,7 @@ from tests.simulation.answers import run_takeovers
 from tests.simulation.bottlenecks import run_bottleneck
 from tests.simulation.classes.running import run as run_classes
 from tests.simulation.delays import run_delays
-from tests.simulation.directed import backups, chains, clocks, erasures, producers, restores
+from tests.simulation.directed import backups, chains, clocks, erasures, producers, restores, sessions
 from tests.simulation.erasures.running import run as run_erasures
 from tests.simulation.exhaustive.case import DECREE, FORGETFUL, LOG_OF_TWO, Case
 from tests.simulation.exhaustive.search import EndlessError, search
@@ -102,6 +102,7 @@ DIRECTED = _by_name(
     _directed(restores.poll_before_a_restore, (_PAGES,)),
     _directed(restores.restart_during_a_restore, ("replica.execution.executor",)),
     _directed(restores.stalled_restore, ("replica.requests.restore_gate",)),
+    _directed(sessions.expiry_by_a_deposed_leader, ("replica.execution.executor",)),
 )
 MODELS = _by_name(
     Feature(missing_machines, ("replica.execution.", "machines.loading")),
