@@ -1,6 +1,6 @@
 """The long verification run: `python -m tests.verification.prove`, or `make prove`.
 
-The default counts are sized for half an hour on two fast cores. It takes hours with `--full`, and days with `--large`.
+The default counts are sized for an hour on two fast cores. It takes hours with `--full`, and days with `--large`.
 It can be stopped at any time, and resumes where it left off.
 
 Each engine runs up to its count, even if another has failed. The output is in proof/ENGINE.log, and the results are in
