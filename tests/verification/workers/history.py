@@ -121,12 +121,13 @@ class History:
             self.running.remove(call)
             call.ended = self._loop.now
 
-    def note_kill(self, revision):
+    def note_kill(self, revision, killing_call):
         """Count a death that an entry has caused. An operator's retry, or a call that ends, lets it begin again.
 
         So does a call that a deploy has ended, because the next worker takes that for no death, and records nothing.
+        An overdue call counts as ended, so the death that it causes is the last of the former count.
         """
-        calls = self.calls[revision]
+        calls = [call for call in self.calls[revision] if call is not killing_call]
         ended = [call for call in calls if call.is_done or self.is_overdue(call) or call.worker.stopped_at < inf]
         key = revision, self.retried_at[self._streams[revision]], len(ended)
         self._kills[key] += 1

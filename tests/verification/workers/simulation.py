@@ -229,7 +229,7 @@ class _Run:
         self.loop.sleep(seconds * self.rng.uniform(0.5, 1))
         if outcome.startswith("kills"):
             if worker.stopped_at == inf and call.claim not in self.history.lost_at:
-                self.history.note_kill(bad[0])
+                self.history.note_kill(bad[0], call)
             worker.kill(is_accident=False)
             self.loop.sleep(inf)
         self._end(call, error_type and error_type())

@@ -52,6 +52,10 @@ def test_an_entry_does_not_wait_for_a_long_call_in_its_shard():
     check([552])
 
 
+def test_a_killer_is_parked_although_its_first_call_kills_after_its_time_limit():
+    check([659307724, 659308114])
+
+
 @pytest.mark.slow
 @pytest.mark.parametrize("seed", range(300))
 def test_many_seeds_obey_the_rules(seed):
