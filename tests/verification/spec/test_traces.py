@@ -17,7 +17,7 @@ from redpaxos.client import Client
 from redpaxos.protocol.ballot import Ballot
 from redpaxos.protocol.errors import MalformedError
 from redpaxos.protocol.groups import LOG, decree_group
-from redpaxos.protocol.messages.codec import Codec, Envelope
+from redpaxos.protocol.messages.codec import FLAGS, SHORT_FLAGS, Codec, Envelope
 from redpaxos.protocol.slots.batch import encode_batch
 from redpaxos.protocol.values import Command
 from redpaxos.simulation.scenarios.plan import Plan
@@ -227,6 +227,8 @@ class Recorder:
         self._pubsub.close()
 
     def _note(self, frame: bytes) -> None:
+        if frame[FLAGS] in SHORT_FLAGS:
+            return  # It repeats an earlier frame, or asks for one, so it has no new event.
         try:
             envelope = self._codec.decode(frame)
         except MalformedError as error:
