@@ -8,13 +8,13 @@ import pytest
 from redpaxos import OutcomeUnknownError
 from redpaxos.consumers.keys import ConsumerKeys
 
-pytestmark = pytest.mark.prove
+pytestmark = pytest.mark.slow
 
 SMALL_LIMITS = {
     "consumers.schedule.COMMIT_COUNT": 20,
     "consumers.schedule.WAITING_BYTES": 20_000,
     "consumers.schedule._READY_COUNT": 5,
-    "consumers.schedule._NEAR_COUNT": 3,
+    "consumers.gaps._NEAR_COUNT": 3,
     "consumers.worker._RETRY_SECONDS": 0.005,
     "rpc.selection_reader._PAGE_ENTRY_COUNT": 30,
 }
@@ -27,7 +27,7 @@ CHOICES = {
 }
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", [0, *(pytest.param(seed, marks=pytest.mark.prove) for seed in range(1, 20))])
 def test_nothing_is_lost_or_repeated(workers, monkeypatch, seed):
     chance, execute, lost = Random(seed), ConsumerKeys._execute, []  # noqa: SLF001
 

@@ -9,7 +9,7 @@ pytestmark = [pytest.mark.prove, pytest.mark.server, pytest.mark.processes, pyte
 
 def test_100000_entries_pass_the_checker_while_handlers_fail_and_hang_and_processes_die(capfd, record_property):
     ended = part(seed=1, entry_count=100_000)
-    record_property("result", ended)
+    record_property("result", ended.text)
     assert not ended.is_wrong, ended
     logged = capfd.readouterr().err
     for fault in ("has parked", "one by one", "attempt 3 failed", "exceeded its time limit", "silent for its ttl"):
