@@ -212,7 +212,8 @@ def test_replacing_every_ephemeral_actor_and_losing_a_lasting_disk_loses_nothing
     end_slot = client.end_slot()
 
     def are_votes_deleted():
-        client.propose("x" * 20_000)
+        # A node keeps as much log as its snapshot is large. The history of the workers' commits makes that megabytes.
+        client.propose("x" * 200_000)
         reports = Health(client.status()).reports
         return sum(report.deleted_slots >= end_slot for report in reports) == 3
 
