@@ -227,9 +227,11 @@ class Recorder:
         self._pubsub.close()
 
     def _note(self, frame: bytes) -> None:
-        if frame[FLAGS] in SHORT_FLAGS:
-            return  # It repeats an earlier frame, or asks for one, so it has no new event.
         try:
+            if frame[FLAGS] in SHORT_FLAGS:
+                # A short frame repeats an earlier one, or asks for it, so it has no new event.
+                self._codec.decode_short(frame, "")
+                return
             envelope = self._codec.decode(frame)
         except MalformedError as error:
             raise AssertionError(f"a node published what does not decode: {error}") from error
