@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 
 from redpaxos.simulation.runs.drawing import picture
-from redpaxos.simulation.runs.minimize import Minimizer, size
-from redpaxos.simulation.runs.simulation import Result, run
+from redpaxos.simulation.runs.minimize import Minimizer, plain_plans, size
+from redpaxos.simulation.runs.simulation import Result, plan_of, run
 from tests.verification.mutations import engines
 from tests.verification.mutations.catalogue import answers, erasures
 from tests.verification.mutations.catalogue.all import BY_NAME, MUTANTS
@@ -103,6 +103,15 @@ def test_one_endless_run_counts_as_a_hang_but_many_finite_runs_do_not(monkeypatc
 def test_the_table_has_every_mutant_of_the_catalogue():
     rows = table(LEDGER).splitlines()
     assert [mutant.name for mutant in MUTANTS if not any(row.startswith(f"| {mutant.name} |") for row in rows)] == []
+
+
+@pytest.mark.slow
+def test_the_plain_clusters_of_the_minimizer_have_no_violation_of_their_own():
+    for plan in plain_plans(plan_of(0)):
+        result = run(plan=plan)
+        assert result.violation is None, result.report()
+        assert result.carried
+        assert not any("Marks" in kind for _, _, kind, _ in result.carried)
 
 
 @pytest.mark.parametrize(
