@@ -28,6 +28,12 @@ def test_delayed_values_keep_their_rules():
     assert counts.keys() >= {*ANSWERS, "trims"}
 
 
+@pytest.mark.slow
+def test_a_delay_is_accepted_soon_after_a_step_of_all_clocks_although_replies_are_late_or_lost():
+    result = DelaySimulation(888322143).run()
+    assert result.violation is None, result.report()
+
+
 def test_a_delay_outlasts_a_leaders_clock_that_is_set_back():
     simulation = DelaySimulation(43)
     assert [fault.amount for fault in simulation.plan.faults if fault.kind == WALL_CLOCK_SET] == [-3600]

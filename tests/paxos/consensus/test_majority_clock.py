@@ -193,6 +193,15 @@ def test_replies_from_before_a_step_neither_end_the_wait_nor_replace_the_poll():
     assert node.clock.request_readings().send
 
 
+def test_polls_continue_after_a_step_until_a_delay_can_start():
+    node = stepped()
+    assert node.clock.request_readings().send
+    node.receive("a1", 11, START + 11 + YEAR)
+    node.receive("a2", 5, START + 11 + YEAR)  # A late reply to a probe from before the step.
+    assert node.clock.start_of_delay() is None
+    assert node.polls_after(1000)
+
+
 def test_a_step_back_delays_no_batch():
     assert not stepped(-YEAR).clock.awaits_readings()
 
