@@ -96,3 +96,8 @@ def test_a_node_that_an_interrupted_wipe_has_missed_repairs_its_damaged_row(monk
     assert result.fired[ROW_REPAIRED]
     monkeypatch.setattr(Repair, "_request_truncation", lambda *_: NOTHING)
     assert "still has the damaged row" in damage_after_an_interrupted_wipe(1).violation.text
+
+
+def test_a_watch_may_be_told_that_the_changes_before_a_wipe_are_lost():
+    result = run(3204919)
+    assert result.violation is None, result.report()

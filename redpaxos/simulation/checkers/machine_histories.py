@@ -26,6 +26,7 @@ from redpaxos.protocol.messages.keys import (
     Add,
     Branch,
     Changed,
+    Changes,
     Claimed,
     ClaimFree,
     CompareAndSet,
@@ -50,6 +51,7 @@ from redpaxos.protocol.messages.keys import (
 )
 from redpaxos.protocol.messages.wire import OutcomeKind
 from redpaxos.protocol.slots.batch import decode_batch
+from redpaxos.protocol.values import Compact
 from redpaxos.simulation.checkers.facts import Group
 from redpaxos.simulation.checkers.recorded_request import Inconsistency, RecordedRequest
 from redpaxos.simulation.checkers.reference_replica import Machines, ReferenceReplica
@@ -219,6 +221,8 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
     for record in queries:
         if record.request.verb == "watch" and record.request.key == KEY_VALUE:
             observed = decode_result(record.body)
+            if isinstance(observed, Changed) and observed.lost and observed == _allowed_loss(record, log):
+                continue
             # The final store has all changes, and an earlier response must be a prefix of them.
             expected = decode_result(store.query(record.request.value))
             assert isinstance(expected, Changed)
@@ -228,6 +232,18 @@ def _wrong_watch(queries: list[RecordedRequest], log: Group) -> Inconsistency | 
                     f"expected {expected}",
                     record,
                 )
+    return None
+
+
+def _allowed_loss(watch: RecordedRequest, log: Group) -> Changed | None:
+    """Return the response that reports lost changes, if the watch's position was compacted before the watch ended.
+
+    A replica that has since started from a snapshot cannot know whether those changes concern the watch.
+    """
+    question = msgspec.msgpack.decode(watch.request.value, type=Changes)
+    actions = (action for slot in range(watch.chosen_through) for action in decode_batch(log.slots[slot].value).actions)
+    if any(isinstance(action, Compact) and question.first_revision < action.first_revision for action in actions):
+        return Changed((), question.first_revision, question.skip, lost=True)
     return None
 
 
